@@ -33,6 +33,7 @@ from tests.doubles.healthd import FakeGoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober.endpoints import make_responder, run_endpoint
+from tests.system.ports import free_port
 
 
 class Endpoint:
@@ -44,7 +45,7 @@ class Endpoint:
 
     @classmethod
     async def open(cls, port: int = 0) -> Endpoint:
-        (listener,) = await open_tcp_listeners(port)
+        (listener,) = await open_tcp_listeners(port or free_port())
         return cls(listener)
 
     def monitor(self, **options: object) -> Monitor:
@@ -66,7 +67,7 @@ class AgentPipeline:
     def make_receiver(self, host: str = "127.0.0.1", port: int = 0) -> HealthdReceiver:
         return HealthdReceiver(
             host=host,
-            port=port,
+            port=port or free_port(),
             tls_files=self.server_tls_files,
             get_agent_names=lambda: {"fra-1"},
             clock=self.clock,

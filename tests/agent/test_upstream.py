@@ -28,6 +28,7 @@ from tests.agent.loopback import (
     start_tls_server,
 )
 from tests.doubles.healthd import FakeGoHealthd
+from tests.system.ports import free_port
 
 
 @pytest.fixture
@@ -301,9 +302,7 @@ async def test_slow_upstream_times_out_and_timeout_increases(
 async def test_closed_port_is_reported_as_connection_refused(
     upstream_factory: UpstreamFactory,
 ) -> None:
-    (listener,) = await open_tcp_listeners(0)
-    url = f"https://127.0.0.1:{bound_port(listener)}/"
-    await listener.aclose()
+    url = f"https://127.0.0.1:{free_port()}/"
     assert await expect_fetch_failure(upstream_factory.make_upstream(url)) == (
         "connection refused",
         False,

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 from tests.patience import poll_attempts
 from tests.programs import require_program
+from tests.system.ports import free_port
 
 _TEMP_PATH_KINDS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
 def free_ports(count: int) -> list[int]:
-    """Return distinct TCP ports that are unused on 127.0.0.1."""
-    with contextlib.ExitStack() as stack:
-        socks = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [sock.getsockname()[1] for sock in socks]
+    """Return distinct TCP ports that are unused on 127.0.0.1, and reserved for this process."""
+    return [free_port() for _ in range(count)]
 
 
 @contextlib.contextmanager

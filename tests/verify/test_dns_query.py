@@ -24,6 +24,7 @@ from dnslb.verify.dns_query import (
     Question,
     Records,
 )
+from tests.system.ports import free_port
 from tests.system.servers.named import to_dnspython_key
 from tests.verify.scripted_server import ScriptedServer, valid_reply
 
@@ -163,10 +164,7 @@ async def test_query_without_response_times_out(
 
 
 async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
-    with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
-        await socket.bind(("127.0.0.1", 0))
-        port = socket.getsockname()[1]
-    assert await query_www(NameServer("127.0.0.1", port)) == QueryFailure(
+    assert await query_www(NameServer("127.0.0.1", free_port())) == QueryFailure(
         "does not respond (connection refused)"
     )
 

@@ -15,6 +15,7 @@ import pytest
 
 from dnslb.cli.check import endpoints as endpoint_trial, main
 from dnslb.sources.prober.checks.web.http import TrustStore
+from tests.system.ports import free_port
 from tests.system.servers.web_servers import WebServers
 
 Capture = pytest.CaptureFixture[str]
@@ -107,10 +108,7 @@ def test_names_that_name_servers_would_reject_are_errors(
 
 @pytest.fixture
 def web_servers() -> Iterator[WebServers]:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        port = sock.getsockname()[1]
-    servers = WebServers(port, ["127.0.0.1"])
+    servers = WebServers(free_port(), ["127.0.0.1"])
     yield servers
     servers.close("127.0.0.1")
 

@@ -8,7 +8,6 @@ import re
 import shlex
 import shutil
 import signal
-import socket
 import subprocess
 import time
 import tomllib
@@ -29,6 +28,7 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace
 from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import DAEMON_COMMAND, DaemonHarness
+from tests.system.ports import free_port
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 from tests.tidy import ROOT
@@ -36,13 +36,6 @@ from tests.tidy import ROOT
 pytestmark = pytest.mark.slow
 
 BIND_GUIDE = "docs/providers/bind.md"
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
 
 (FIRST_ZONE_SCRIPT,) = [
     text for text in code_blocks("docs/getting-started.md", "sh") if "mkdir zones" in text

@@ -38,6 +38,7 @@ from tests.sources.prober.checks.services.scripted_servers import (
     TIMEOUT_S,
     ScriptedServer,
 )
+from tests.system.ports import free_port
 
 
 @pytest.fixture
@@ -402,7 +403,7 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
         await sock.sendto(response.to_wire(), client_addr)
 
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as sock:
-        await sock.bind((HOST, 0))
+        await sock.bind((HOST, free_port()))
         monitor = Monitor("dns", HOST, sock.getsockname()[1], path)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(serve)
