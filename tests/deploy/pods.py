@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
@@ -144,5 +146,9 @@ class RunningPod:
         self._process.send_signal(signal.SIGTERM)
 
     def wait_exit(self) -> int:
+        """Wait for the main process, and then kill its children, as the end of a container does."""
         assert self._process is not None
-        return self._process.wait(timeout=WAIT_TIMEOUT_S)
+        exit_code = self._process.wait(timeout=WAIT_TIMEOUT_S)
+        with contextlib.suppress(ProcessLookupError):  # It left no children.
+            os.killpg(self._process.pid, signal.SIGKILL)
+        return exit_code

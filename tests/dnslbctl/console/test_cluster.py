@@ -130,7 +130,10 @@ async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     await driver.press("escape", "1", "t")
     await driver.wait_text("m2 steps down, and", "becomes the leader")
     await submit_and_expect(driver, "is now the leader (term")
-    await driver.wait_until(lambda: member_roles(driver)["m2"] == FOLLOWER)
+    # A form that opens during the election is blocked, and has its focus on Cancel.
+    await driver.wait_until(
+        lambda: member_roles(driver)["m2"] == FOLLOWER and leader_id(driver) in ("m1", "m3")
+    )
     await driver.press("3", "g", "down", "m")
     await wait_for_form_config_index(driver, cluster)
     await driver.write("y")
