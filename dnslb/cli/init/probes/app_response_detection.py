@@ -18,6 +18,9 @@ _NGINX_ETAG_RE = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
 _NO_CACHE_PATTERN = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
 _APP_HEADER_PATTERN = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
+_SESSION_COOKIE_PATTERN = re.compile(
+    r"(^|, )[\w.-]{0,80}((sess|[cx]srf)[\w.-]{0,80}|sid)=", re.IGNORECASE
+)
 _WEB_SERVER_PATTERN = re.compile(
     r"nginx|openresty|angie|tengine|caddy|apache(?!-)|lighttpd|litespeed|varnish|envoy|kong|apisix"
     r"|iis|elb|cloud|gateway|proxy",
@@ -48,15 +51,25 @@ def is_web_server(response: ClientResponse) -> bool:
     return any((detected_origin, is_error_file, is_varnish_page, is_directory_listing, is_lighttpd))
 
 
-def may_be_filtered_file(response: ClientResponse) -> bool:
-    """Return whether a response may be a file that nginx's ``ssi`` or ``sub_filter`` has edited.
+def lacks_file_headers(response: ClientResponse) -> bool:
+    """Return whether a page has no ETag or length, as after nginx's ``ssi`` or ``sub_filter``."""
+    headers = response.headers
+    is_html = "html" in headers.get("content-type", "")
+    return is_html and "content-length" not in headers and "etag" not in headers
 
-    Such a page has lost the ETag, Last-Modified and Content-Length that would identify it.
+
+def may_be_filtered_file(response: ClientResponse) -> bool:
+    """Return whether a response may be a filtered file, and has no application's header.
+
+    A language or a cookie proves nothing, because web servers add those to files too, unless the
+    cookie belongs to a session.
     """
     headers = response.headers
-    if has_application_headers(response) or "set-cookie" in headers:
+    if any(map(_APP_HEADER_PATTERN.fullmatch, headers.keys() - {"content-language"})):
         return False
-    return "html" in headers.get("content-type", "") and "content-length" not in headers
+    if _SESSION_COOKIE_PATTERN.search(headers.get("set-cookie", "")):
+        return False
+    return lacks_file_headers(response)
 
 
 def is_nginx(response: ClientResponse) -> bool:

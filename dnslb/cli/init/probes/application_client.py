@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Literal
+from collections.abc import Mapping, Sequence
+from typing import Literal, Protocol
 
 import trio
 
@@ -32,8 +32,15 @@ PAUSES_MAX = 8
 _GATEWAY_ERROR_CODES = frozenset({502, 503, 504})
 
 SendError = Literal["timeout", "error"]
-RequestSender = Callable[[str, Method, str], Awaitable[ClientResponse | SendError]]
-"""Sends one request, given the address, the method and the path. It follows no redirect."""
+_CONDITION_HEADERS = {"If-None-Match": "*"}
+
+
+class RequestSender(Protocol):
+    """Sends one request, with the additional ``headers``. It follows no redirect."""
+
+    async def __call__(
+        self, address: str, method: Method, path: str, /, headers: Mapping[str, str] = ...
+    ) -> ClientResponse | SendError: ...
 
 
 class RequestLimitReached(Exception):
@@ -47,6 +54,7 @@ class SearchClient:
         self._send_request = send_request
         self._servers = servers
         self._responses: dict[tuple[str, Method, str], ClientResponse | SendError] = {}
+        self._conditional_statuses: dict[tuple[str, str], int] = {}
         self._timeout_counts: Counter[str] = Counter()
         self._pause_counts: Counter[str] = Counter()
         self.request_counts: Counter[str] = Counter()
@@ -111,6 +119,23 @@ class SearchClient:
             self.is_budget_spent = True
             return None
         return response if isinstance(response, ClientResponse) else None
+
+    async def conditional_status(self, server: str, path: str) -> int:
+        """Return the status of a GET request whose condition fails for every existing file.
+
+        The result is 0 if the request failed or was not sent.
+        """
+        if (server, path) not in self._conditional_statuses:
+            if self._timeout_counts[server] >= TIMEOUTS_MAX:
+                return 0
+            if self.request_counts[server] >= REQUESTS_MAX:
+                self.is_budget_spent = True
+                return 0
+            self.request_counts[server] += 1
+            target = fill_unique_query(path)
+            response = await self._send_request(server, "GET", target, _CONDITION_HEADERS)
+            self._conditional_statuses[server, path] = status_of(response)
+        return self._conditional_statuses[server, path]
 
     async def _request(self, server: str, method: Method, path: str) -> ClientResponse | SendError:
         """Return the response to a request, retrying once if it may have hit a rate limit."""

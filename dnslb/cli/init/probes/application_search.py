@@ -41,6 +41,7 @@ from dnslb.cli.init.probes.app_response_detection import (
     is_same,
     is_script_output,
     is_web_server,
+    lacks_file_headers,
     lacks_front_server_headers,
     may_be_filtered_file,
     requires_login,
@@ -62,6 +63,7 @@ from dnslb.cli.init.probes.application_client import (
     SearchClient,
 )
 from dnslb.cli.init.probes.proxied_paths import EMPTY_PROXY_CONFIG, ProxyConfig, unchecked_paths
+from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
 from dnslb.net.http.client import ClientResponse
 
@@ -272,7 +274,7 @@ class _ApplicationSearch:
             return True
         if "last-modified" in page.headers or (page.status == 404 and may_be_filtered_file(page)):
             return _is_rejected_by_web_server(await self._probe(server, "OPTIONS", path))
-        if page.status == 200 and may_be_filtered_file(page):
+        if page.status == 200 and lacks_file_headers(page):
             return not await self._shows_application(server, path, page)
         return False
 
@@ -280,12 +282,18 @@ class _ApplicationSearch:
         """Return whether other responses show that a page that looks like a file is not one."""
         if self._proxy.proxies_path(path):
             return True
+        # nginx returns 304 for its own and its cached pages, but leaves the others to the upstream.
+        # That outweighs the headers, which `add_header` can give to a file.
+        is_uncached_nginx = is_nginx(page) and not passed_through_cache(page.headers)
+        status = await self._client.conditional_status(server, path) if is_uncached_nginx else 0
+        if status == 200 or (status != 304 and not may_be_filtered_file(page)):
+            return True
         options = await self._probe(server, "OPTIONS", path)
-        if is_same(page, options):
-            return True  # A file is not served for OPTIONS; `_may_be_fixed` judges such a page.
         if options is not None and is_from_application(options) and options.body != page.body:
             return True
-        # The web server answers OPTIONS itself, so only a missing page can show an upstream.
+        if status != 304 and is_same(page, options):
+            return True  # `_may_be_fixed` judges a page that ignores the method.
+        # The web server may answer OPTIONS itself, so only a missing page can show an upstream.
         missing_page = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{MISSING_PAGE}")
         if missing_page is None or is_web_server(missing_page) or missing_page.body == page.body:
             return False

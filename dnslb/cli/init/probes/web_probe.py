@@ -31,7 +31,7 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.checks.http_options import HttpOptions, Method
+from dnslb.model.checks.http_options import HttpOptions, Method, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, ProxyVersion
 from dnslb.net.concurrency import gather
 from dnslb.net.http.client import (
@@ -201,9 +201,16 @@ class WebProber:
         return await find_application_check(send, addresses, path, host, proxy)
 
     async def _send_with_proxy_header(
-        self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
+        self,
+        auto_check: AutoCheck,
+        host: str,
+        address: str,
+        method: Method,
+        path: str,
+        headers: Mapping[str, str] = {},
     ) -> ClientResponse | SendError:
         """Send one request with the prober's own client, which supports the PROXY protocol."""
+        check_headers = tuple((name, SourcedValue(value, value)) for name, value in headers.items())
         # The prober reads the body only if the status is expected and the check has a body text.
         monitor = Monitor(
             auto_check.protocol,
@@ -212,7 +219,7 @@ class WebProber:
             path,
             host_header=host,
             expect=(200, 599),
-            http=HttpOptions(method, body="x"),
+            http=HttpOptions(method, check_headers, body="x"),
             proxy_protocol="v2",
         )
         async with self._locks_by_server[address], self._limiter:
@@ -225,12 +232,18 @@ class WebProber:
         return "timeout"
 
     async def _send_request(
-        self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
+        self,
+        auto_check: AutoCheck,
+        host: str,
+        address: str,
+        method: Method,
+        path: str,
+        headers: Mapping[str, str] = {},
     ) -> ClientResponse | SendError:
         """Send one request for ``host`` to ``address``, over a new connection as a check does."""
         client = HttpClient(self._trust.context() if auto_check.protocol == "https" else None)
         url = f"{auto_check.protocol}://{Monitor('tcp', address, auto_check.port).host_port}{path}"
-        headers = {"Host": host, "Accept": "*/*", "Connection": "close"}
+        headers = {"Host": host, "Accept": "*/*", "Connection": "close", **headers}
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
             name = host.partition(":")[0]

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.cli.init.probes import web_probe
-from dnslb.cli.init.probes.app_response_detection import is_web_server
+from dnslb.cli.init.probes.app_response_detection import is_web_server, may_be_filtered_file
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import AutoCheck
 from dnslb.net.http.client import ClientResponse
@@ -111,6 +111,13 @@ STATIC_SITES = {
     },
     "own-error-page": "error_page 404 /missing.html;",
     "cache-control": "add_header Cache-Control no-cache;",
+    "cookie": "userid on;",
+    "language": "add_header Content-Language en;",
+    "version": "add_header X-App-Version 1.4.2;",
+    "powered-by": "add_header X-Powered-By PleskLin;",
+    "any-method": "error_page 405 =200 $uri;",
+    "expiring-any-method": "expires 5m; error_page 405 =200 $uri;",
+    "single-page-any-method": "error_page 405 =200 $uri; try_files $uri /index.html;",
 }
 GATEWAY_CONFIG = (
     proxy_route("other-portal", "/auth/")
@@ -154,10 +161,21 @@ NGINX_LAYOUTS = {
         )
         for filter_name, filter_config in FILTERS.items()
         for proxy_name, proxy_config in OPTIONS_HANDLERS.items()
-        if proxy_name != "not-allowed"
     },
     "application-without-options": NginxLayout(
         proxy_route("front-page-only", "/", OPTIONS_HANDLERS["not-allowed"])
+    ),
+    **{
+        f"catch-all-application-{proxy_name}": NginxLayout(
+            proxy_route("any-method-and-path", "/", proxy_config)
+        )
+        for proxy_name, proxy_config in OPTIONS_HANDLERS.items()
+    },
+    "expiring-catch-all-application": NginxLayout(
+        proxy_route("any-method-and-path", "/", "expires 1m;" + OPTIONS_HANDLERS["not-allowed"])
+    ),
+    "script-without-options": NginxLayout(
+        proxy_route("front-page-only", "= /", FILTERS["ssi"] + OPTIONS_HANDLERS["not-allowed"])
     ),
     "fixed": NginxLayout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
     "fixed-error-page": NginxLayout(
@@ -246,6 +264,21 @@ def test_constant_response_gets_a_warning_only_with_the_headers_of_a_proxy(
     app_check = simulate_search(send, A)
     for check in (app_check, app_check.as_single_request()):
         assert bool(warnings_of(make_surveyed_name(check))) == may_be_fixed
+
+
+@pytest.mark.parametrize(
+    ("cookie", "may_be_file"),
+    [
+        ("PHPSESSID=1; path=/", False),
+        ("connect.sid=1", False),
+        ("XSRF-TOKEN=1", False),
+        ("uid=session; path=/session", True),
+        ("SERVERID=web1", True),
+    ],
+)
+def test_only_a_session_cookie_shows_an_application(cookie: str, may_be_file: bool) -> None:
+    page = ClientResponse(200, {"content-type": "text/html", "set-cookie": cookie}, b"")
+    assert may_be_filtered_file(page) == may_be_file
 
 
 def test_files_and_error_pages_of_lighttpd_are_recognized() -> None:
