@@ -22,6 +22,15 @@ from dnslb.net.system.programs import not_executable_reason
 Purpose = Literal["send notifications", "update DNS", "run health checks", "discover endpoints"]
 _INTERPRETER_PATTERN = re.compile(r"(ba|da|z)?sh|python[\d.]*|perl|ruby|node|php")
 _PLAIN_PATH_PATTERN = re.compile(r"/[\w./+-]+")
+_VALUE_OPTIONS_BY_WRAPPER = {
+    "env": ("-u", "--unset", "-C", "--chdir", "-S", "--split-string"),
+    "nice": ("-n", "--adjustment"),
+    "nohup": (),
+    "timeout": ("-s", "--signal", "-k", "--kill-after"),
+}
+"""The programs that run another one on this host, and their options that take a value."""
+_WRAPPER_ARGUMENT_PATTERN = re.compile(r"-|\w+=|[\d.]+[smhd]?$")
+"""An option, an environment variable or a duration."""
 
 
 class Requirement(NamedTuple):
@@ -55,26 +64,47 @@ class Requirement(NamedTuple):
         return None
 
 
-def host_requirements(config: Config) -> list[Requirement]:
-    """Return each requirement once. Reads no files."""
+def host_requirements(config: Config, own_dir: Path = Path("/etc/dnslb")) -> list[Requirement]:
+    """Return each requirement once. ``own_dir`` is where dnslb is configured. Reads no files."""
     notify_command = config.notify.command if config.notify else ()
-    requirements = list(_command(notify_command, "send notifications"))
+    requirements = list(_command(notify_command, "send notifications", own_dir))
     for provider_config in config.provider_configs:
-        requirements += _provider_requirements(provider_config)
-    requirements += _check_requirements(config)
+        requirements += _provider_requirements(provider_config, own_dir)
+    requirements += _check_requirements(config, own_dir)
     requirements += _discovery_requirements(config)
-    return list(dict.fromkeys(requirements))
+    unique: dict[tuple[str, Purpose], Requirement] = {}
+    for requirement in requirements:
+        unique.setdefault((requirement.name, requirement.purpose), requirement)
+    return list(unique.values())
 
 
-def _command(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
-    """Yield a command's program, and its script if the program is an interpreter.
+def _command(argv: Sequence[str], purpose: Purpose, own_dir: Path) -> Iterator[Requirement]:
+    """Yield what a command runs, and the files in ``own_dir`` that it names.
 
-    Other arguments may be secret, or name files that the command creates.
+    Other arguments may be secret, or name files that the command creates or that another host has.
     """
+    has_own_path = any(argument.startswith("PATH=") for argument in argv)
+    for requirement in _programs_and_script(argv, purpose):
+        if "/" in requirement.name or requirement.name == argv[0] or not has_own_path:
+            yield requirement
+    own_file_pattern = rf"""(?<![^\s='"]){re.escape(str(own_dir))}/[\w./+-]+(?![^\s'",;])"""
+    for argument in argv[1:]:
+        paths = re.findall(own_file_pattern, argument)
+        yield from (Requirement("file", path, purpose) for path in paths)
+
+
+def _programs_and_script(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
+    """Yield a command's program, then the one that it wraps or the script that it interprets."""
     if not argv:
         return
     yield Requirement("program", argv[0], purpose)
-    if not _INTERPRETER_PATTERN.fullmatch(Path(argv[0]).name):
+    program = Path(argv[0]).name
+    if (value_options := _VALUE_OPTIONS_BY_WRAPPER.get(program)) is not None:
+        index = 1
+        while index < len(argv) and _WRAPPER_ARGUMENT_PATTERN.match(argv[index]):
+            index += 2 if argv[index] in value_options else 1
+        yield from _programs_and_script(argv[index:], purpose)
+    if not _INTERPRETER_PATTERN.fullmatch(program):
         return
     operand = next((argument for argument in argv[1:] if not argument.startswith("-")), "")
     # After an option, the operand may be the option's value instead, such as inline code.
@@ -82,14 +112,14 @@ def _command(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
         yield Requirement("file", operand, purpose)
 
 
-def _provider_requirements(config: Config) -> Iterator[Requirement]:
+def _provider_requirements(config: Config, own_dir: Path) -> Iterator[Requirement]:
     match section := config.section:
         case ExecConfig():
-            yield from _command(shlex.split(section.command), "update DNS")
+            yield from _command(shlex.split(section.command), "update DNS", own_dir)
         case FileConfig():
             yield Requirement("directory", str(section.directory), "update DNS")
             yield from (Requirement("file", str(path), "update DNS") for _, path in section.zones)
-            yield from _command(shlex.split(section.reload_command or ""), "update DNS")
+            yield from _command(shlex.split(section.reload_command or ""), "update DNS", own_dir)
         case OctodnsConfig():
             yield Requirement("Python package", section.class_name.partition(".")[0], "update DNS")
         case Route53Config():
@@ -100,11 +130,11 @@ def _provider_requirements(config: Config) -> Iterator[Requirement]:
             pass
 
 
-def _check_requirements(config: Config) -> Iterator[Requirement]:
+def _check_requirements(config: Config, own_dir: Path) -> Iterator[Requirement]:
     for lb in config.lbs_and_templates:
         for endpoint in lb.configured_endpoints:
             if endpoint.monitor.protocol == EXEC:
-                yield from _command(endpoint.monitor.argv, "run health checks")
+                yield from _command(endpoint.monitor.argv, "run health checks", own_dir)
             for path in endpoint.monitor.client_certificate or ():
                 yield Requirement("file", path, "run health checks")
 

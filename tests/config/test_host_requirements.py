@@ -29,9 +29,20 @@ def requirements_of(directory: Path, text: str) -> list[Requirement]:
         ("/usr/bin/python3 -m notifier /var/log/new", []),
         ("/usr/bin/python3 -u", []),
         ("/usr/bin/tee /var/log/new", []),
+        ("/usr/bin/env python3 /srv/notify.py", ["python3", "/srv/notify.py"]),
+        ("/usr/bin/env PATH=/srv/bin python3 /srv/notify.py", ["/srv/notify.py"]),
+        ("/usr/bin/env -C /srv KEY=/hunter2 /srv/notify /var/log/new", ["/srv/notify"]),
+        ("/usr/bin/timeout -s KILL 9 nice /bin/sh /srv/notify", ["nice", "/bin/sh", "/srv/notify"]),
+        ("/usr/bin/nice tee /var/log/new", ["tee"]),
+        ("/usr/bin/env -S 'tee /var/log/new'", []),
+        ("/usr/bin/curl -K /etc/dnslb/curl.conf -o /var/log/new", ["/etc/dnslb/curl.conf"]),
+        ("/usr/bin/mariadb --defaults-file=/etc/dnslb/my.cnf", ["/etc/dnslb/my.cnf"]),
+        ("/usr/bin/psql 'passfile=/etc/dnslb/pgpass user=dnslb'", ["/etc/dnslb/pgpass"]),
+        ("/usr/bin/cat /etc/dnslb/{zone}.key /srv/etc/dnslb/key /etc/dnslb/a*", []),
+        ("/usr/bin/ssh ns1 rndc -k /etc/bind/rndc.key reload", []),
     ],
 )
-def test_interpreter_needs_its_script_but_no_other_argument(
+def test_command_needs_what_it_runs_and_its_files_in_our_directory(
     tmp_path: Path, command: str, scripts: list[str]
 ) -> None:
     requirements = requirements_of(tmp_path, f'{LB_TABLE}[notify]\ncommand = "{command}"\n')

@@ -395,7 +395,7 @@ def _print_unmet_requirements(settings: Path) -> None:
         # An existing configuration may rely on settings from the service's environment.
         print(f"Warning: cannot check which files this host needs: {error}")
         return
-    for requirement in host_requirements(config):
+    for requirement in host_requirements(config, settings.parent):
         if reason := requirement.unmet_reason():
             print(f"Warning: this member cannot {requirement.purpose}: {reason}.")
 

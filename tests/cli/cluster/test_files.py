@@ -460,3 +460,14 @@ def test_new_and_join_name_what_the_host_file_does_not_contain(
         f"run health checks: cannot read {check} {missing}",
         f"discover endpoints: cannot read {targets} {missing}",
     ]
+
+
+def test_join_looks_for_a_commands_own_file_where_it_installs_the_configuration(
+    workdir: Path, capsys: Capture
+) -> None:
+    notify_table = '[notify]\ncommand = "/bin/cat /etc/dnslb/curl.conf"\n'
+    (workdir / "dnslb.toml").write_text(COMMON_CONFIG + notify_table)
+    new_cluster()
+    assert "the file /etc/dnslb/curl.conf, to send notifications" in capsys.readouterr().out
+    run_cluster_command("join", "a.dnslb", "-dir", "bare")
+    assert f"cannot read {workdir}/bare/curl.conf (no such" in capsys.readouterr().out
