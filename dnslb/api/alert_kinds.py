@@ -80,7 +80,7 @@ class Kind(StrEnum):
         "Check that member's route, firewall and credentials.")
     MEMBER_UNREADY = Entry("member-unready", "member not ready to lead", WARNING, "host",
         "As the leader, a member could not notify or update DNS: it lacks a script or `[notify]`, "
-        "or access to a provider.",
+        "or write access to a zone.",
         "Fix the cause on that member, and reload it.")
     CERTIFICATE_ENDS = Entry("certificate-ends", "certificate expiry", CRITICAL + WARNING, "host",
         "A member's own certificate expires soon, has expired, or is not valid yet.",

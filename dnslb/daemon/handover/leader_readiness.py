@@ -6,7 +6,6 @@ after the leader has failed. The other members poll the warning, and the leader 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable
 
 import trio
@@ -16,18 +15,14 @@ from dnslb.config.config import Config
 from dnslb.config.host_requirements import host_requirements
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.handover.context import HandoverContext
-from dnslb.daemon.handover.provider_probe import read_zone_of
+from dnslb.daemon.handover.provider_access import ProviderAccessTest
 from dnslb.errors import ProviderError
 from dnslb.model.views.status import StatusAlert
-from dnslb.net.clock import mono_s
+from dnslb.net.system.systemd_credentials import RESTART_COMMAND
 
 CHECK_INTERVAL_S = 30.0
-METERED_READ_INTERVAL_S = 300.0
-"""The interval between reads from a provider that limits calls, or may lock the account."""
-PERMISSION_TEST_INTERVAL_S = 3600.0
-"""The interval between successful tests of the permission to write, which providers log."""
-FAILED_READS_MIN = 2
-"""The number of consecutive failed reads that raises the warning."""
+FAILED_ROUNDS_MIN = 2
+"""The number of consecutive failed rounds of a provider's tests that raises the warning."""
 
 
 class LeaderReadinessMonitor:
@@ -48,16 +43,15 @@ class LeaderReadinessMonitor:
         self._coordinator = coordinator
         self._get_alerts = get_alerts
         self._reload_event = trio.Event()
-        # The errors of each provider's latest consecutive failed reads.
-        self._read_errors: dict[str, list[str]] = {}
-        self._next_read_mono: dict[str, float] = {}
-        self._next_permission_test_mono: dict[str, float] = {}
+        self._access_tests: dict[str, ProviderAccessTest] = {}
+        # The errors of each provider's latest consecutive failed rounds.
+        self._errors: dict[str, list[str]] = {}
 
     def reconfigure(self, config: Config) -> None:
-        """Repeat all tests at once, with a reloaded configuration."""
+        """Start all tests again, with a reloaded configuration."""
         self._config = config
-        self._next_read_mono.clear()
-        self._next_permission_test_mono.clear()
+        for access_test in self._access_tests.values():
+            access_test.restart()
         self._reload_event.set()
 
     async def run(self) -> None:
@@ -67,7 +61,7 @@ class LeaderReadinessMonitor:
             with trio.move_on_after(CHECK_INTERVAL_S):
                 await self._reload_event.wait()
             self._reload_event = trio.Event()
-            await self._read_providers()
+            await self._test_providers()
 
     async def _find_problems(self) -> list[str]:
         problems = await trio.to_thread.run_sync(self._unmet_requirements, abandon_on_cancel=True)
@@ -76,7 +70,7 @@ class LeaderReadinessMonitor:
         if not has_receiver and (peers := await self._coordinator.members_with_receiver()):
             problems.append(f"send notifications: unlike {min(peers)}, it has no [notify] receiver")
         if not self._context.is_leader():
-            failures = (e for e in self._read_errors.values() if len(e) >= FAILED_READS_MIN)
+            failures = (e for e in self._errors.values() if len(e) >= FAILED_ROUNDS_MIN)
             problems += (f"update DNS: {errors[-1]}" for errors in failures)
         return problems
 
@@ -88,36 +82,29 @@ class LeaderReadinessMonitor:
             if (reason := requirement.unmet_reason())
         ]
 
-    async def _read_providers(self) -> None:
-        """Read from each provider that is due, unless this member leads and so uses them anyway."""
+    async def _test_providers(self) -> None:
+        """Test each provider that is due, unless this member leads and so uses them anyway."""
         settings = self._context.settings()
-        name_by_provider = {settings.provider_of(n).name: n for n in settings.names_with_templates}
-        if self._context.is_leader():
-            name_by_provider = {}
-        self._read_errors = {p: e for p, e in self._read_errors.items() if p in name_by_provider}
-        for provider, name in name_by_provider.items():
+        names_by_provider: dict[str, set[str]] = {}
+        for name in () if self._context.is_leader() else settings.names_with_templates:
+            names_by_provider.setdefault(settings.provider_of(name).name, set()).add(name)
+        self._errors = {p: e for p, e in self._errors.items() if p in names_by_provider}
+        for provider, names in names_by_provider.items():
             bundle = self._context.bundles_by_provider.get(provider)
-            now_mono = mono_s()
-            if bundle is None or now_mono < self._next_read_mono.get(provider, -math.inf):
+            access_test = self._access_tests.setdefault(provider, ProviderAccessTest())
+            if bundle is None or not access_test.is_due:
                 continue
-            if not bundle.is_watched:
-                self._next_read_mono[provider] = now_mono + METERED_READ_INTERVAL_S
             try:
-                zone = await read_zone_of(bundle, name)
-                if now_mono >= self._next_permission_test_mono.get(provider, -math.inf):
-                    # A template is no name in DNS, so only the marker's permission is tested.
-                    await bundle.rehearse(zone, [name] if name in settings.by_name else [])
-                    due_mono = now_mono + PERMISSION_TEST_INTERVAL_S
-                    self._next_permission_test_mono[provider] = due_mono
+                await access_test.run_round(bundle, names, names.difference(settings.by_name))
             except ProviderError as error:
                 if not self._is_provider_failure_reported():
-                    errors = [*self._read_errors.get(provider, ()), str(error)]
-                    self._read_errors[provider] = errors[-FAILED_READS_MIN:]
+                    errors = [*self._errors.get(provider, ()), str(error)]
+                    self._errors[provider] = errors[-FAILED_ROUNDS_MIN:]
             else:
-                self._read_errors.pop(provider, None)
+                self._errors.pop(provider, None)
 
     def _is_provider_failure_reported(self) -> bool:
-        """Return whether another alert may explain a failed read, such as a general outage."""
+        """Return whether another alert may explain a failed test, such as a general outage."""
         handover_key = (Kind.PROVIDER_UNREACHABLE, self._context.instance_id)
         return any(
             (alert.kind, alert.subject) == handover_key
@@ -133,5 +120,6 @@ class LeaderReadinessMonitor:
             self._context.alerts.clear(Kind.MEMBER_UNREADY, own_id)
             return
         text = f"as the leader, this member cannot {'. It also cannot '.join(problems)}"
-        next_step = f"fix this on {own_id}, then run dnslbctl reload there"
+        command = RESTART_COMMAND if RESTART_COMMAND in text else "dnslbctl reload"
+        next_step = f"fix this on {own_id}, then run {command} there"
         self._context.alerts.put("warning", Kind.MEMBER_UNREADY, own_id, text, next_step)

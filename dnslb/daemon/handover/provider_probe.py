@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 
 import trio
 
@@ -119,25 +120,35 @@ class ProviderProbe:
             self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 
 
-async def read_zone_of(bundle: ProviderBundle, name: str) -> str:
-    """Make the cheapest read of the zone that contains ``name``, and return the zone's name.
+@contextmanager
+def provider_timeout() -> Iterator[None]:
+    """Cancel the calls to a provider after `READ_TIMEOUT_S`, and raise `ProviderTemporary`."""
+    with trio.move_on_after(READ_TIMEOUT_S) as scope:
+        yield
+    if scope.cancelled_caught:
+        raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
 
-    Raises `ProviderError`.
-    """
-    with trio.move_on_after(READ_TIMEOUT_S):
-        zone = await bundle.provider.find_zone(name)
-        if zone is None:
-            raise ProviderRefusal(f"the provider has no zone for {name}")
+
+async def zone_of(bundle: ProviderBundle, name: str) -> str:
+    """Return the zone that contains ``name``. Raises `ProviderError`, also if there is none."""
+    zone = await bundle.provider.find_zone(name)
+    if zone is None:
+        raise ProviderRefusal(f"the provider has no zone for {name}")
+    return zone
+
+
+async def read_zone_of(bundle: ProviderBundle, name: str) -> None:
+    """Make the cheapest read of the zone that contains ``name``. Raises `ProviderError`."""
+    with provider_timeout():
+        zone = await zone_of(bundle, name)
         # With BIND and zone files, the zone lookup already proves reachability. Hosted services
         # answer it from a cached zone list, so they need a real read.
         if bundle.is_watched:
-            return zone
+            return
         if bundle.fence is not None:
             await bundle.fence.read(zone)
         else:
             await bundle.provider.read(zone, frozenset())
-        return zone
-    raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
 
 
 class ProviderProbes:

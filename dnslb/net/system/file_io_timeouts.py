@@ -112,6 +112,8 @@ class SecretFile(NamedTuple):
 
 def format_path_with_mtime(path: str | Path) -> str:
     """Format ``path`` with its modification time, for use in a message. Uses blocking I/O."""
+    if is_credential(path):  # The copy has the time at which the service started.
+        return str(path)
     try:
         modified_at = datetime.fromtimestamp(call_with_timeout(lambda: os.stat(path).st_mtime), UTC)
     except OSError:

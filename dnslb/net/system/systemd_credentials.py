@@ -13,9 +13,10 @@ SECRETS_DIR = Path("/etc/dnslb/secrets")
 SERVICE_COPIES_DIR = Path("/run/credentials/dnslb.service")
 _PACKAGE_PREFIX = "secrets_"
 """The prefix of each credential's name if the unit passes the whole of `SECRETS_DIR`."""
+RESTART_COMMAND = "systemctl restart dnslb"
 RESTART_NOTE = (
     "systemd copies secrets only at startup, so if you have added or changed one, run "
-    "systemctl restart dnslb"
+    f"{RESTART_COMMAND}"
 )
 
 

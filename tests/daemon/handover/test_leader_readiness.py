@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -14,17 +15,26 @@ from trio.testing import MockClock
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.daemon.handover.leader_readiness import (
-    CHECK_INTERVAL_S,
+from dnslb.daemon.handover.leader_readiness import CHECK_INTERVAL_S, LeaderReadinessMonitor
+from dnslb.daemon.handover.provider_access import (
     METERED_READ_INTERVAL_S,
+    METERED_ROUND_LIMIT,
     PERMISSION_TEST_INTERVAL_S,
-    LeaderReadinessMonitor,
+    ROUND_LIMIT,
 )
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.zone_worker import READ_TIMEOUT_S
 from dnslb.errors import ProviderRefusal
 from dnslb.model.views.status import StatusAlert
+from dnslb.net.system.systemd_credentials import RESTART_NOTE
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed, start_named
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    UPDATE_POLICY,
+    NamedZone,
+    StartNamed,
+    start_named,
+)
 
 __all__ = ["start_named"]
 
@@ -35,27 +45,33 @@ class Member:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.warning = ""
+        self.next_step = ""
         self.read_error = ""
         self.read_count = 0
+        self.zone_reads: list[str] = []
+        self.names = ["www.example.org"]
+        self.missing_zones: set[str] = set()
+        self.denied_zones: set[str] = set()
         self.write_error = ""
+        self.write_delay_s = 0.0
         self.permission_tests: list[tuple[str, list[str]]] = []
         self.is_leader = False
         self.peers_with_receiver: list[str] = []
         self.shown_alerts: list[StatusAlert] = []
         self.bundles = {"": ProviderBundle(self, raw_provider=self, is_watched=True)}
-        config = self._load("")
+        self.config = self._load("")
         context = SimpleNamespace(
             instance_id="m2",
             alerts=self,
             bundles_by_provider=self.bundles,
-            settings=config.to_settings,
+            settings=lambda: self.config.to_settings(),
             is_leader=lambda: self.is_leader,
         )
-        self.monitor = LeaderReadinessMonitor(config, context, self, lambda: self.shown_alerts)
+        self.monitor = LeaderReadinessMonitor(self.config, context, self, lambda: self.shown_alerts)
 
     def _load(self, notify_table: str) -> Config:
         path = self.directory / "dnslb.toml"
-        lb_table = '[lb]\n"www.example.org" = ["192.0.2.1"]\n'
+        lb_table = "[lb]\n" + "".join(f'"{name}" = ["192.0.2.1"]\n' for name in self.names)
         path.write_text(f'election = "singleton"\n{lb_table}{notify_table}')
         return load_config([f"--config={path}"], {})
 
@@ -69,17 +85,25 @@ class Member:
             nursery.cancel_scope.cancel()
 
     async def reload(self, notify_table: str = "") -> None:
-        self.monitor.reconfigure(self._load(notify_table))
+        self.config = self._load(notify_table)
+        self.monitor.reconfigure(self.config)
         await trio.sleep(1)
 
-    async def find_zone(self, name: str) -> str:
+    async def find_zone(self, name: str) -> str | None:
         self.read_count += 1
         if self.read_error:
             raise ProviderRefusal(self.read_error)
-        return "example.org"
+        zone = name.partition(".")[2]
+        return None if zone in self.missing_zones else zone
+
+    async def read(self, zone: str, names: frozenset[str]) -> None:
+        self.zone_reads.append(zone)
 
     async def rehearse(self, zone: str, names: list[str]) -> str:
         self.permission_tests.append((zone, names))
+        await trio.sleep(self.write_delay_s)
+        if zone in self.denied_zones:
+            raise ProviderRefusal(f"no grant in {zone}")
         if self.write_error:
             raise ProviderRefusal(self.write_error)
         return "allowed"
@@ -90,6 +114,7 @@ class Member:
     def put(self, severity: str, kind: Kind, subject: str, sentence: str, next_step: str) -> None:
         assert (severity, kind, subject) == ("warning", Kind.MEMBER_UNREADY, "m2")
         self.warning = sentence
+        self.next_step = next_step
 
     def clear(self, kind: Kind, subject: str) -> None:
         self.warning = ""
@@ -145,6 +170,19 @@ async def test_rejected_key_warns_from_the_second_read_until_a_reload_fixes_it(
         assert not member.warning
 
 
+@pytest.mark.parametrize(
+    ("error", "command"),
+    [("no permission", "dnslbctl reload"), (f"bad key; {RESTART_NOTE}", "systemctl restart dnslb")],
+)
+async def test_next_step_is_a_restart_if_a_reload_would_keep_the_old_secret(
+    member: Member, autojump_clock: MockClock, error: str, command: str
+) -> None:
+    async with member.running():
+        member.read_error = error
+        await trio.sleep(2 * CHECK_INTERVAL_S)
+        assert member.next_step == f"fix this on m2, then run {command} there"
+
+
 async def test_key_that_may_only_read_warns_until_it_may_write(
     member: Member, autojump_clock: MockClock
 ) -> None:
@@ -174,6 +212,105 @@ async def test_bind_key_without_a_grant_warns_and_changes_nothing(
     assert "cannot update DNS: " in member.warning
     assert 'grant "dnslb-key." name www.example.org.' in member.warning
     assert server.serial("example.org") == serial
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("denied_zone", ["example.com", "example.org"])
+async def test_bind_key_that_may_update_only_one_of_two_zones_warns(
+    denied_zone: str, member: Member, start_named: StartNamed
+) -> None:
+    zones = ("example.com", "example.org")
+    other_key_only = 'update-policy { grant "other-key." zonesub ANY; };'
+    policies = {zone: other_key_only if zone == denied_zone else UPDATE_POLICY for zone in zones}
+    server = start_named(*(NamedZone(zone, "www A 192.0.2.1\n", policies[zone]) for zone in zones))
+    serials = [server.serial(zone) for zone in zones]
+    provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")
+    member.bundles[""] = ProviderBundle(provider, raw_provider=provider, is_watched=True)
+    member.names = [f"www.{zone}" for zone in zones]
+    async with member.running():
+        with trio.fail_after(60):
+            while not member.warning:
+                await member.reload()
+    await provider.aclose()
+    assert "cannot update DNS: " in member.warning
+    assert [zone for zone in zones if zone in member.warning] == [denied_zone]
+    assert [server.serial(zone) for zone in zones] == serials
+
+
+@pytest.mark.parametrize("is_watched", [True, False])
+@pytest.mark.parametrize(("zone_count", "names_per_zone"), [(25, 2), (1, 120)])
+async def test_every_name_is_tested_once_in_rounds_of_limited_size(
+    is_watched: bool,
+    zone_count: int,
+    names_per_zone: int,
+    member: Member,
+    autojump_clock: MockClock,
+) -> None:
+    limit = ROUND_LIMIT if is_watched else METERED_ROUND_LIMIT
+    member.bundles[""] = ProviderBundle(member, raw_provider=member, is_watched=is_watched)
+    member.names = [f"n{n}.z{z}.test" for n in range(names_per_zone) for z in range(zone_count)]
+    tested: list[tuple[str, str]] = []
+    async with member.running():
+        await member.reload()
+        for _ in range(zone_count + 12):
+            assert len(member.permission_tests) <= limit.zones
+            assert member.read_count <= limit.names + 1
+            tested += [(zone, name) for zone, names in member.permission_tests for name in names]
+            member.permission_tests.clear()
+            member.read_count = 0
+            await trio.sleep(CHECK_INTERVAL_S)
+    assert sorted(tested) == sorted((name.partition(".")[2], name) for name in member.names)
+
+
+async def test_warning_about_a_late_zone_lasts_through_reloads_until_it_is_fixed(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    member.names = [f"www.z{number:02}.test" for number in range(3 * ROUND_LIMIT.zones)]
+    member.denied_zones = {"z25.test", "z27.test"}
+    async with member.running():
+        await member.reload()
+        await trio.sleep(3 * CHECK_INTERVAL_S)
+        for _ in range(4):
+            assert member.warning.endswith("no grant in z25.test")
+            await member.reload()
+        member.denied_zones.remove("z25.test")
+        await member.reload()
+        assert member.warning.endswith("no grant in z27.test")
+        member.names.remove("www.z27.test")
+        await member.reload()
+        assert not member.warning
+
+
+async def test_zone_that_the_credentials_do_not_show_warns(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    member.names = ["www.a.test", "www.b.test", "www.c.test"]
+    member.missing_zones = {"b.test"}
+    async with member.running():
+        await member.reload()
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert member.warning.endswith("the provider has no zone for www.b.test")
+
+
+async def test_permission_test_that_hangs_warns(member: Member, autojump_clock: MockClock) -> None:
+    async with member.running():
+        member.write_delay_s = math.inf
+        await trio.sleep(2 * (CHECK_INTERVAL_S + READ_TIMEOUT_S))
+        assert "no response within" in member.warning
+
+
+async def test_hosted_service_that_refuses_a_zone_is_tested_rarely(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    member.bundles[""] = ProviderBundle(member, raw_provider=member)
+    member.names = ["www.a.test", "www.b.test"]
+    member.denied_zones = {"b.test"}
+    async with member.running():
+        await member.reload()
+        await trio.sleep(2 * METERED_READ_INTERVAL_S)
+        assert [zone for zone, _ in member.permission_tests] == ["a.test", "b.test", "b.test"]
+        assert len(member.zone_reads) == 2
+        assert member.warning.endswith("no grant in b.test")
 
 
 async def test_permission_to_write_is_tested_rarely_and_after_a_reload(

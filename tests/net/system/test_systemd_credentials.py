@@ -41,6 +41,15 @@ def test_rejected_tsig_key_names_the_restart(is_service: bool, code: str) -> Non
     assert (RESTART in str(tsig_error(server, TsigRejected(code)))) == is_service
 
 
+def test_time_of_systemds_copy_is_not_given_as_the_keys(
+    is_service: bool, secrets_dir: Path
+) -> None:
+    (path := secrets_dir / "dnslb.key").write_text(
+        'key k { algorithm hmac-sha256; secret "b2xk"; };'
+    )
+    assert ("last changed" in load_key(path).origin) != is_service
+
+
 def test_secret_added_after_startup_names_the_restart(is_service: bool, secrets_dir: Path) -> None:
     with pytest.raises(ConfigError) as error:
         load_key(secrets_dir / "new.key")
