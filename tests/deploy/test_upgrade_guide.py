@@ -23,6 +23,11 @@ __all__ = ["start_named"]
 GUIDE = ROOT / "docs/operations/upgrading.md"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
+CHANGING_FILE_SCRIPT = """
+truncate --size=100M /var/lib/dnslb/changing
+timeout 3 sh -c 'while echo >>/var/lib/dnslb/changing; do :; done' &
+"""
+"""Makes certain that a file changes during the backup, as the state and the journal may."""
 
 
 @pytest.mark.slow
@@ -65,7 +70,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     wait_published(IP_A, IP_B, IP_C)
     run_ctl(f"drain {IP_A} --reason disk")
     wait_published(IP_B, IP_C)
-    host.run(backup_script)
+    host.run(f"{CHANGING_FILE_SCRIPT}\n{backup_script}")
     run_ctl(f"drain {IP_B} --reason kernel")
     wait_published(IP_C)
 
