@@ -16,7 +16,12 @@ from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
-from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, still_true_reason
+from dnslb.daemon.alerting.log_resolution import (
+    OutageRenameDetector,
+    find_successor,
+    missing_evidence,
+    still_true_reason,
+)
 from dnslb.daemon.alerting.log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -61,9 +66,10 @@ class AlertLog:
         self._mono_clock = mono_clock
         self._get_unchecked_reason = get_unchecked_reason
         self._throttle = AlertLogThrottle()
+        self._outage_renames = OutageRenameDetector()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
-        """The load balancer and addresses of each firing alert, for the line that resolves it."""
+        """The subject, load balancer and addresses of each firing alert, for its last line."""
         self._logged_alerts_by_key: dict[AlertKey, StatusAlert] = {}
         """Each firing alert as it was last logged, for the label in the line that resolves it."""
         self._companion_keys: dict[AlertKey, Container[AlertKey]] = {}
@@ -93,6 +99,8 @@ class AlertLog:
                 self._log_changes(self._status)
 
     def _log_changes(self, status: Status) -> None:
+        for old_key, new_key in self._outage_renames.advance(status):
+            self._rename(old_key, new_key)
         subjects = AlertSubjectResolver(status)
         for log_entry in self._throttle.advance(status.attention, self._mono_clock()):
             if isinstance(log_entry, Backlog):
@@ -105,10 +113,20 @@ class AlertLog:
                 self._log_ended(self._logged_alerts_by_key.pop(key), fields, older_keys, status)
             else:
                 self._logged_alerts_by_key[key] = with_shown_subject(log_entry.alert, status)
-                self._fields_by_alert[key] = subjects.fields(log_entry.alert)
+                subject = self._fields_by_alert.get(key, {}).get("subject", log_entry.alert.subject)
+                self._fields_by_alert[key] = {"subject": subject} | subjects.fields(log_entry.alert)
                 _log_active(log_entry, self._fields_by_alert[key])
         alert_keys = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
         self._companion_keys |= dict.fromkeys(alert_keys & self._fields_by_alert.keys(), alert_keys)
+
+    def _rename(self, old_key: AlertKey, new_key: AlertKey) -> None:
+        """Continue a firing alert under another key. Its lines keep their ``subject`` field."""
+        if old_key in self._fields_by_alert and new_key not in self._fields_by_alert:
+            self._throttle.rename(old_key, new_key)
+            self._fields_by_alert[new_key] = self._fields_by_alert.pop(old_key)
+            logged_alert = self._logged_alerts_by_key.pop(old_key)
+            self._logged_alerts_by_key[new_key] = logged_alert._replace(subject=new_key[1])
+            self._companion_keys[new_key] = self._companion_keys.pop(old_key)
 
     def _log_ended(
         self,

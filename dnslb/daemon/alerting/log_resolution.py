@@ -25,6 +25,40 @@ from dnslb.model.views.status import (
 )
 
 
+class OutageRenameDetector:
+    """Detects outage alerts whose subject changes from one status to the next.
+
+    An outage is named after the failure that an instance saw first. The subject can therefore
+    change whenever a follower switches between its own alert and the leader's.
+    """
+
+    def __init__(self) -> None:
+        self._keys_by_failures: dict[frozenset[tuple[str, str]], AlertKey] = {}
+        self._outage_keys: set[AlertKey] = set()
+
+    def advance(self, status: Status) -> list[tuple[AlertKey, AlertKey]]:
+        """Return the old and the new key of each outage that was renamed since the last call."""
+        outages = [alert for alert in status.attention if alert.kind == OUTAGE]
+        old_keys_by_failures = self._keys_by_failures
+        keys = set(map(key_of, outages))
+        ended_keys = self._outage_keys - keys
+        new_keys = keys - self._outage_keys
+        self._outage_keys = keys
+        # Of several outages with the same names, the most urgent one counts. It is listed first.
+        self._keys_by_failures = {_failures(a, status): key_of(a) for a in reversed(outages)}
+        return [
+            (old_keys_by_failures[failures], key)
+            for failures, key in self._keys_by_failures.items()
+            if failures and key in new_keys and old_keys_by_failures.get(failures) in ended_keys
+        ]
+
+
+def _failures(outage: StatusAlert, status: Status) -> frozenset[tuple[str, str]]:
+    """Return the name and address of each failure in the load balancers that an outage lists."""
+    views = _affected_lb_views(outage, {}, status)
+    return frozenset((lb.name, down.address) for lb in views for down in lb.down_addresses)
+
+
 def find_successor(
     alert: StatusAlert, lb: str | None, older_keys: Container[AlertKey], status: Status
 ) -> StatusAlert | None:

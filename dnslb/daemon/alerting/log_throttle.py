@@ -126,6 +126,12 @@ class AlertLogThrottle:
         """Forget an alert that ended without a recovery, so that its return is not flapping."""
         self._log_states.pop(key, None)
 
+    def rename(self, old_key: AlertKey, new_key: AlertKey) -> None:
+        """Continue a logged alert under another key."""
+        log_state = self._log_states.pop(old_key)
+        log_state.alert = log_state.alert and log_state.alert._replace(subject=new_key[1])
+        self._log_states[new_key] = log_state
+
     def _due_change(
         self, key: AlertKey, alert: StatusAlert | None, now_mono: float
     ) -> AlertChange | None:

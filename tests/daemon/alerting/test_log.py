@@ -166,6 +166,58 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
     assert summarize_log_lines(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
 
 
+def outage_of_www(subject: str, text: str = "it failed") -> StatusAlert:
+    return make_alert("critical", "outage", subject, text)._replace(facts=AlertFacts(names=(WWW,)))
+
+
+@pytest.mark.parametrize("leader_subject", ["192.0.2.2", f"192.0.2.1 of {WWW}"])
+def test_outage_stays_one_alert_when_the_leader_has_another_subject(leader_subject: str) -> None:
+    lb_view = failing_lb(WWW, "down", "192.0.2.1", "192.0.2.2")
+    alert_log = AlertLogHarness(loadbalancers={WWW: lb_view})
+    lines = alert_log.publish(outage_of_www("192.0.2.1"))
+    for subject in (leader_subject, "192.0.2.1", leader_subject):
+        lines += alert_log.publish(outage_of_www(subject), after_s=3)
+    lines += alert_log.publish(outage_of_www(leader_subject, "it is kept"), after_s=3)
+    alert_log.status = replace(alert_log.status, loadbalancers={WWW: make_lb_view(WWW)})
+    lines += alert_log.publish()
+    assert summarize_log_lines(lines) == [
+        "error alert firing: it failed",
+        "error alert updated: it is kept",
+        f"info alert resolved: outage ({WWW})",
+    ]
+    assert {line["fields"]["subject"] for line in lines} == {"192.0.2.1"}
+
+
+def test_each_logged_outage_ends_whatever_its_subjects_were() -> None:
+    rng = random.Random(1)
+    addresses = ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
+    alert_log = AlertLogHarness(loadbalancers={WWW: failing_lb(WWW, "down", *addresses)})
+    reasons = ["", "the leader changed"]
+    alert_log.log = AlertLog(lambda: alert_log.now_mono, lambda *_: rng.choice(reasons))
+    lines = []
+    for _ in range(500):
+        alerts = (
+            outage_of_www(subject)._replace(severity=rng.choice(["critical", "warning", "info"]))
+            for subject in rng.sample(addresses, rng.choice([0, 1, 1, 1, 2]))
+        )
+        lines += alert_log.publish(*alerts, after_s=rng.choice([0.1, 3, 700]))
+    for _ in range(2):
+        lines += alert_log.publish(after_s=STABLE_PERIOD_S)
+    last_states = {line["fields"]["subject"]: line["fields"]["state"] for line in lines}
+    assert last_states == dict.fromkeys(addresses, "resolved")
+
+
+@pytest.mark.parametrize("down_ips", [["192.0.2.2"], ["192.0.2.1", "192.0.2.2"]])
+def test_outage_with_other_failures_is_a_new_alert(down_ips: list[str]) -> None:
+    alert_log = AlertLogHarness(loadbalancers={WWW: failing_lb(WWW, "down", "192.0.2.1")})
+    alert_log.publish(outage_of_www("192.0.2.1"))
+    lb_view = failing_lb(WWW, "down", *down_ips)
+    alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb_view})
+    lines = alert_log.publish(outage_of_www("192.0.2.2"))
+    states = [(line["fields"]["subject"], line["fields"]["state"]) for line in lines]
+    assert states == [("192.0.2.2", "firing"), ("192.0.2.1", "resolved")]
+
+
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
     lb_view = make_lb_view(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
     alert_log = AlertLogHarness(loadbalancers={WWW: lb_view})
