@@ -120,6 +120,8 @@ class SqliteStore:
         self._accepted_runs_by_member = dict(self._stored_member.accepted_runs)
         self._file_stamps = self._read_file_stamps()
         self._was_changed_externally = False
+        # The arguments of the last `reserve`, if it succeeded and nothing was written since.
+        self._reserved_sizes: tuple[int, int] | None = None
 
     def load(self) -> StoredMember:
         """Return the contents of the database as of when it was opened."""
@@ -340,17 +342,20 @@ class SqliteStore:
 
         Other calls may run between the steps. Files that someone else has changed are left alone.
         """
+        if self._reserved_sizes == (growth_bytes, snapshot_bytes):
+            return
         database = self._database
         steps = reserve_space(database, self.path, growth_bytes, snapshot_bytes)
         while self._fatal_error is None and database is self._database and self.is_in_place():
             try:
-                next(steps)
-            except StopIteration:
-                return
+                is_complete = next(steps, True)
             except sqlite3.Error as error:
                 raise OSError(str(error)) from error
             finally:
                 self._note_own_write()
+            if is_complete:
+                self._reserved_sizes = growth_bytes, snapshot_bytes
+                return
             yield
 
     def _note_own_write(self) -> None:
@@ -359,6 +364,7 @@ class SqliteStore:
 
         Also records whether one of the files was deleted or replaced since the previous call.
         """
+        self._reserved_sizes = None
         old_stamps, self._file_stamps = self._file_stamps, self._read_file_stamps()
         self._was_changed_externally |= any(
             old_stamp is not None and (new_stamp is None or new_stamp.inode != old_stamp.inode)

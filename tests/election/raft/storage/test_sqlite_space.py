@@ -90,3 +90,14 @@ def test_interrupted_allocation_is_finished_later(store: SqliteStore) -> None:
     [(free_pages,)] = store._database.execute("pragma freelist_count")
     assert free_pages * 4096 >= 3 * FAILOVER_BYTES
     assert not store._database.execute("pragma table_info(filler)").fetchall()
+
+
+def test_space_is_examined_again_only_after_a_change(store: SqliteStore) -> None:
+    reserve(store)
+    statements: list[str] = []
+    store._database.set_trace_callback(statements.append)
+    reserve(store)
+    assert statements == []
+    sizes = file_sizes(store)
+    list(store.reserve(2 * FAILOVER_BYTES, 0))
+    assert file_sizes(store) != sizes
