@@ -10,7 +10,7 @@ whose state may be wrong must not continue (`safety.md` 4.8).
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import count
 from types import UnionType
 from typing import NamedTuple, Protocol
@@ -35,6 +35,7 @@ from dnslb.decide.events_and_actions import (
     GiveUpLease,
     LeaseChanged,
     Log,
+    PassSteps,
     PublishMonitorList,
     PublishStatus,
     ReadMarker,
@@ -149,6 +150,8 @@ REPORT_WAIT_S_MAX = 1.0
 """For how long newer reports can move an agent's queued report to the end of the queue."""
 _NonUrgentEvent = ReportArrived | StateLoaded
 """Events that are not urgent for an instance that does not hold the lease."""
+_RoutineEvent = _NonUrgentEvent | Committed | ZoneResult
+"""Events that do not need a finished pass before them, as a command does."""
 
 
 class MailboxFull(RuntimeError):
@@ -262,15 +265,27 @@ class Mailbox:
             del self._places_by_agent[agent]
 
     def get_batch_nowait(self) -> Event | None:
-        """Remove and return the oldest event, combining consecutive zone results into one event."""
+        """Remove and return the oldest event, combining consecutive zone results into one event.
+
+        A report or a batch is marked if it can share the next event's pass.
+        """
         event = self.get_nowait()
+        if isinstance(event, ReportArrived) and self._is_routine_event_next:
+            return ReportArrived(event.report, is_followed=True)
         if not isinstance(event, ZoneResult):
             return event
         results = [event]
         while len(results) < BATCH_SIZE_MAX and isinstance(self._oldest_event, ZoneResult):
             results.append(self._oldest_event)
             self.get_nowait()
-        return event if len(results) == 1 else ZoneResultBatch(tuple(results))
+        is_followed = len(results) < BATCH_SIZE_MAX and self._is_routine_event_next
+        if len(results) == 1 and not is_followed:
+            return event
+        return ZoneResultBatch(tuple(results), is_followed)
+
+    @property
+    def _is_routine_event_next(self) -> bool:
+        return isinstance(self._oldest_event, _RoutineEvent)
 
     @property
     def _oldest_event(self) -> Event | None:
@@ -371,7 +386,7 @@ and the lease would lapse if each of them had to wait for such a slice.
 _YIELDS_AFTER_IO_START = 8
 """The number of event loop iterations to yield after starting a commit or write.
 
-This lets it get under way before the next event is handled. The iterations take 0.2 ms on an idle
+This lets it get under way before the controller continues. The iterations take 0.2 ms on an idle
 loop, whereas a controller pass may take several milliseconds.
 """
 _BATCH_DELAY_FACTOR = 10.0
@@ -391,10 +406,16 @@ running on the same CPU.
 """
 
 
+async def _let_io_start(actions: Iterable[Action]) -> None:
+    if any(isinstance(action, Commit | ApplyPlan) for action in actions):
+        for _ in range(_YIELDS_AFTER_IO_START):
+            await trio.lowlevel.checkpoint()
+
+
 class ControllerProtocol(Protocol):
     """The part of `dnslb.decide.controller.Controller` that the event loop uses."""
 
-    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]: ...
+    def handle_event(self, event: Event, now: Now) -> PassSteps: ...
 
     def deadline(self) -> float | None: ...
 
@@ -468,12 +489,9 @@ class Reconciler:
                     await self._mailbox.wait_urgent(
                         ZoneResult if self._is_leader else ZoneResult | _NonUrgentEvent
                     )
-            actions = await self._run_pass(self._mailbox.get_batch_nowait() or DeadlineReached())
-            if any(isinstance(action, Commit | ApplyPlan) for action in actions):
-                for _ in range(_YIELDS_AFTER_IO_START):
-                    await trio.lowlevel.checkpoint()
+            await self._run_pass(self._mailbox.get_batch_nowait() or DeadlineReached())
 
-    async def _run_pass(self, event: Event) -> list[Action]:
+    async def _run_pass(self, event: Event) -> None:
         start_time = self._clock.now()
         if isinstance(event, SettingsChanged):
             self._dispatcher.settings = event.settings
@@ -483,18 +501,25 @@ class Reconciler:
         self.execute_actions(actions)
         ended_mono = self._clock.now().mono
         self._batch_until_mono = ended_mono + self._batching_delay_s(ended_mono - start_time.mono)
-        return actions
+        await _let_io_start(actions)
 
     async def _run_controller(self, event: Event, now: Now) -> list[Action]:
+        """Run a pass, and return the actions that remain to be executed."""
         steps = self._controller.handle_event(event, now)
+        executed_count = 0
         yield_at_mono = mono_s() + TIME_SLICE_S
         while True:
             try:
-                next(steps)
+                urgent_actions = next(steps)
             except StopIteration as stop:
                 actions: list[Action] = stop.value
-                return actions
-            if (overrun_s := mono_s() - yield_at_mono) >= 0:
+                return actions[executed_count:]
+            if urgent_actions:
+                executed_count += len(urgent_actions)
+                self.execute_actions(urgent_actions)
+                await _let_io_start(urgent_actions)
+                yield_at_mono = mono_s() + TIME_SLICE_S
+            elif (overrun_s := mono_s() - yield_at_mono) >= 0:
                 for _ in range(_YIELDS_AFTER_OVERRUN if overrun_s > TIME_SLICE_S else 1):
                     await trio.lowlevel.checkpoint()
                 yield_at_mono = mono_s() + TIME_SLICE_S

@@ -23,12 +23,15 @@ from dnslb.decide.event_backlog import BacklogTracker
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
     Action,
+    ApplyPlan,
     CommandReceived,
+    Commit,
     CommitFailed,
     Committed,
     DeadlineReached,
     EndpointsDiscovered,
     Event,
+    ExpediteZone,
     GiveUpLease,
     LeaderChanged,
     LeaseChanged,
@@ -36,6 +39,7 @@ from dnslb.decide.events_and_actions import (
     MarkerClaimEnded,
     MarkerRead,
     MemberConfigsCompared,
+    PassSteps,
     PublicationChecked,
     PublishMonitorList,
     PublishStatus,
@@ -111,8 +115,8 @@ class Controller:
 
     A pass evaluates and plans a bounded amount. If work is left, `deadline` is due at once, so that
     new events are handled in between. Followers run steps 1 to 3 and publish a status too, which
-    keeps them ready to take over. A report that has waited long gets only step 1, and shares the
-    other steps with the events behind it (`BacklogTracker`).
+    keeps them ready to take over. A report or zone result in a backlog gets only step 1, and shares
+    the other steps with the events behind it (`BacklogTracker`).
 
     No write is requested without the lease, or before its intent is durable. A command that changes
     stored state takes effect only once it is durable. The same events at the same times give the
@@ -186,7 +190,7 @@ class Controller:
         """Run `handle_event` to completion without yielding, and return its actions."""
         return run_to_completion(self.handle_event(event, now))
 
-    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> PassSteps:
         """Handle one event, and return the actions to execute.
 
         The generator yields often, so that other tasks can run. It must finish before the next
@@ -197,7 +201,7 @@ class Controller:
         self.is_in_pass = False
         return actions
 
-    def _run_pass(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def _run_pass(self, event: Event, now: Now) -> PassSteps:
         self._actions = []
         if clock_jump_s := self._store.expiry.detect_clock_step(now):
             self._log.on_clock_step(clock_jump_s, now)
@@ -212,11 +216,11 @@ class Controller:
             self._last_deadline = now.mono
             return self._actions
         self._write_log.log_claimed_markers(self._lease, now)
-        yield
+        yield None
         if self._are_checks_outdated or now.mono >= self._lingering.due_mono:
             yield from self._configure(self._base_settings, now)
         self._balancers.count_votes(now)
-        yield
+        yield None
         self._scheduler.begin_pass(now.mono)
         evaluated_names = yield from self._balancers.run_pass(now, reads_zones=self._reads_zones)
         self._detect_checks(evaluated_names, now)
@@ -224,6 +228,9 @@ class Controller:
         has_pending_work = yield from self._plan_due_work(evaluated_names, now)
         while self._queued_commands and not self._store.has_pending_command:
             self._on_command(self._queued_commands.popleft(), now)
+        # Other actions, such as the response to a command, must take effect with the status.
+        if all(isinstance(action, Commit | ApplyPlan | ExpediteZone) for action in self._actions):
+            yield tuple(self._actions)
         # Change the monitor list in the next pass, so that this pass's writes do not wait for it.
         self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated_names)
         has_pending_work |= self._are_checks_outdated

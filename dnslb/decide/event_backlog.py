@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import math
 
-from dnslb.decide.events_and_actions import Event, LoopStalled, ReportArrived
+from dnslb.decide.events_and_actions import Event, LoopStalled, ReportArrived, ZoneResultBatch
 from dnslb.model.current_time import Now
 
 LAG_S_MIN = 0.5
 """The controller lags if an event has waited for this long. A follower delays some by 0.2 s."""
 POSTPONED_S_MAX = 2.0
-"""The longest time for which late events can postpone a pass."""
+"""The longest time for which a pass can be postponed."""
 
 
 class BacklogTracker:
     """Decides which events are only applied, and leave the rest of their pass to a later event.
 
-    Reports and stalls keep arriving at the same rate when the process is short of CPU. If each had
-    its own pass, the same names would be evaluated and presented again and again, while the results
-    of commits and writes wait behind them.
+    All agents report a failure at nearly the same time, and reports and stalls keep arriving at the
+    same rate when the process is short of CPU. If each had its own pass, the same names would be
+    evaluated and presented again and again, while the results of commits and writes wait behind
+    them.
     """
 
     def __init__(self) -> None:
@@ -26,7 +27,9 @@ class BacklogTracker:
 
     def should_postpone_pass(self, event: Event, now: Now) -> bool:
         """Return whether the rest of the pass may wait; call this once for every event."""
-        if now.mono - _queued_mono(event) >= LAG_S_MIN and now.mono < self._postponed_until_mono:
+        is_followed = isinstance(event, ReportArrived | ZoneResultBatch) and event.is_followed
+        is_late = now.mono - _queued_mono(event) >= LAG_S_MIN
+        if (is_followed or is_late) and now.mono < self._postponed_until_mono:
             self._postponed_until_mono = min(self._postponed_until_mono, now.mono + POSTPONED_S_MAX)
             return True
         self._postponed_until_mono = math.inf

@@ -7,7 +7,7 @@ names.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.model.balancers.discovered_names import SourceGaps
@@ -55,6 +55,8 @@ class ReportArrived:
     """Event: an agent's health report arrived."""
 
     report: Report
+    is_followed: bool = False
+    """Whether the next event is already queued, and can share its pass with this one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +184,8 @@ class ZoneResultBatch:
     """Event: a batch of zone results, in order of arrival, to be handled in one pass."""
 
     results: tuple[ZoneResult, ...]
+    is_followed: bool = False
+    """As in `ReportArrived`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -427,3 +431,9 @@ Action = (
     | Log
     | PublishStatus
 )
+
+PassSteps = Generator[Sequence[Action] | None, None, list[Action]]
+"""One pass of the controller, which returns all its actions in order.
+
+It may yield the first of them in advance, so that commits and writes do not wait for the status.
+"""

@@ -8,7 +8,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def run_to_completion(steps: Generator[None, None, T]) -> T:
+def run_to_completion(steps: Generator[object, None, T]) -> T:
     """Run a generator to completion without yielding to other tasks, and return its result."""
     while True:
         try:

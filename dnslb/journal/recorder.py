@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -18,7 +18,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.controller import Controller
-from dnslb.decide.events_and_actions import Action, Event
+from dnslb.decide.events_and_actions import Action, Event, PassSteps
 from dnslb.journal.codec.line_format import FORMAT_VERSION, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.codec.output_codec import encode_log_entry
 from dnslb.journal.codec.step_encoder import StepEncoder
@@ -69,7 +69,7 @@ class RecordedController:
     def status(self) -> Status | None:
         return self._controller.status
 
-    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> PassSteps:
         actions = yield from self._controller.handle_event(event, now)
         if self._recorder is not None:
             self._recorder.record_step(event, now, actions)

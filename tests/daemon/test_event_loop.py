@@ -17,6 +17,7 @@ from dnslb.decide.events_and_actions import (
     DeadlineReached,
     Event,
     LeaseChanged,
+    PassSteps,
     ReportArrived,
 )
 from dnslb.model.current_time import Now
@@ -85,6 +86,29 @@ async def test_a_commit_does_not_wait_for_the_next_step() -> None:
     assert controller.had_proposal_per_event == [False, True]
 
 
+class EarlyCommittingController(CommittingController):
+    """Hands over its commit before the rest of the pass."""
+
+    def handle_event(self, event: Event, now: Now) -> PassSteps:
+        yield [Commit(1, ())]
+        self.had_proposal_per_event.append(self.store.has_proposal)
+        return [Commit(1, ()), Commit(2, ())]
+
+
+async def test_early_commit_starts_during_the_pass_and_is_not_repeated() -> None:
+    store = HangingStore()
+    mailbox = Mailbox()
+    controller = EarlyCommittingController(store)
+    reconciler = make_reconciler(controller, mailbox, store)
+    mailbox.put_nowait(DeadlineReached())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(reconciler.run)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert controller.had_proposal_per_event == [True]
+    assert list(reconciler._commit_queue._queue) == [Commit(2, ())]
+
+
 class RecordingController:
     """Records when the controller received each event."""
 
@@ -120,7 +144,8 @@ async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockC
         mailbox.put_nowait(newer_report_a)
         await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
-    assert [event for _, event in follower_events] == [report_a, report_b, newer_report_a]
+    followed_report_b = ReportArrived(report_b.report, is_followed=True)
+    assert [event for _, event in follower_events] == [report_a, followed_report_b, newer_report_a]
     batch_time = start_time + FOLLOWER_BATCH_DELAY_S
     assert [event_time for event_time, _ in follower_events] == pytest.approx(
         [start_time, batch_time, batch_time]

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.event_loop import REPORT_WAIT_S_MAX, Mailbox, MailboxFull
+from dnslb.daemon.event_loop import BATCH_SIZE_MAX, REPORT_WAIT_S_MAX, Mailbox, MailboxFull
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
@@ -15,6 +15,7 @@ from dnslb.decide.events_and_actions import (
     LoopStalled,
     ReportArrived,
     ZoneLookupEnded,
+    ZoneResultBatch,
 )
 from dnslb.model.operator_commands import Command
 from tests.daemon.sample_data import lease, report
@@ -132,3 +133,36 @@ async def test_delivering_a_report_is_a_checkpoint() -> None:
     with trio.testing.assert_checkpoints():
         await mailbox.deliver_report(report("a", 1.0))
     assert len(mailbox) == 1
+
+
+@pytest.mark.parametrize(
+    ("next_event", "is_followed"),
+    [
+        (ReportArrived(report("b", 1.0)), True),
+        (CommandReceived(1, Command("sync", (), "me")), False),
+        (LeaseChanged(None), False),
+        (None, False),
+    ],
+)
+def test_reports_and_results_share_only_the_pass_of_a_routine_event(
+    next_event, is_followed
+) -> None:
+    results = (ZoneLookupEnded("a.example.org", None), ZoneLookupEnded("b.example.org", None))
+    first_report = report("a", 1.0)
+    for events, expected_event in (
+        ([ReportArrived(first_report)], ReportArrived(first_report, is_followed)),
+        (results, ZoneResultBatch(results, is_followed)),
+    ):
+        mailbox = Mailbox()
+        for event in filter(None, (*events, next_event)):
+            mailbox.put_nowait(event)
+        assert mailbox.get_batch_nowait() == expected_event
+        assert mailbox.get_batch_nowait() == next_event
+
+
+def test_flood_of_results_does_not_postpone_the_pass() -> None:
+    mailbox = Mailbox()
+    result = ZoneLookupEnded("a.example.org", None)
+    for _ in range(BATCH_SIZE_MAX + 1):
+        mailbox.put_nowait(result)
+    assert mailbox.get_batch_nowait() == ZoneResultBatch((result,) * BATCH_SIZE_MAX)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from dnslb.decide.event_backlog import LAG_S_MIN, POSTPONED_S_MAX
 from dnslb.decide.events_and_actions import (
     Commit,
@@ -9,6 +11,7 @@ from dnslb.decide.events_and_actions import (
     LoopStalled,
     PublishStatus,
     ReportArrived,
+    ZoneResultBatch,
 )
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import DOWN, UP, Report
@@ -52,3 +55,12 @@ def test_endless_late_reports_do_not_postpone_the_pass_for_ever() -> None:
             commit_delays_s += [sim.now.mono - began_mono for a in actions if isinstance(a, Commit)]
         sim.now = Now(sim.now.mono + 0.0625, sim.now.boot + 0.0625, sim.now.wall + 0.0625)
     assert commit_delays_s == [POSTPONED_S_MAX]
+
+
+def test_followed_events_share_the_pass_of_the_next_one() -> None:
+    sim = start_sim()
+    *first_reports, last_report = (failure_report(sim, a, 0.0) for a in sim.settings.agents)
+    for event in (*first_reports, ZoneResultBatch(())):
+        assert sim.controller.step(replace(event, is_followed=True), sim.now) == []
+    sim.feed(last_report)
+    assert sim.dns(NAME) == THREE_IPS[:2]

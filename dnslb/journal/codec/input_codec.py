@@ -426,22 +426,24 @@ class EventEncoder:
         match event:
             case WokeEvent():
                 yield WakeupLine(now)
-            case ReportArrived(report):
-                yield from self._encode_report(report, now)
+            case ReportArrived():
+                yield from self._encode_report(event, now)
             case SettingsChanged(settings):
                 yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
                 yield self._encode_state(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
                 yield self._encode_state(state, now, ticket=ticket)
-            case ZoneResultBatch(results):
+            case ZoneResultBatch(results, is_followed):
                 encoded_events = [_encode_event(result) for result in results]
-                yield EventBatchLine(now, [(name, _raw(value)) for name, value in encoded_events])
+                raw_events = [(name, _raw(value)) for name, value in encoded_events]
+                yield EventBatchLine(now, raw_events, is_followed)
             case _:
                 name, value = _encode_event(event)
                 yield GenericEventLine(now, name, _raw(value))
 
-    def _encode_report(self, report: Report, now: Now) -> Iterator[JournalLine]:
+    def _encode_report(self, event: ReportArrived, now: Now) -> Iterator[JournalLine]:
+        report = event.report
         list_id = next((i for i, m in enumerate(self._monitor_lists) if m is report.monitors), None)
         if list_id is None:
             if len(self._monitor_lists) >= _MONITOR_LISTS_MAX:
@@ -486,6 +488,7 @@ class EventEncoder:
             report.via,
             dict(report.cert_expiries),
             report.is_cut_off,
+            event.is_followed,
         )
 
     def _encode_state(
@@ -556,7 +559,7 @@ class EventDecoder:
                 monitor_list = own_monitors if is_own else _decode_cached(monitors, MonitorList)
                 self._monitor_lists[list_index] = monitor_list
             case ReportLine():
-                return ReportArrived(self._decode_report(line))
+                return ReportArrived(self._decode_report(line), line.followed)
             case SettingsLine(settings=raw_settings):
                 self._settings = _decode_cached(raw_settings, Settings)
                 return SettingsChanged(self._settings)
@@ -569,7 +572,7 @@ class EventDecoder:
                 return _decode_event(name, raw_value, self._find_plan)
             case EventBatchLine(events=events):
                 results = [_decode_event(name, value, self._find_plan) for name, value in events]
-                return ZoneResultBatch(tuple(results))  # type: ignore[arg-type]
+                return ZoneResultBatch(tuple(results), line.followed)  # type: ignore[arg-type]
             case _:
                 pass
         return None

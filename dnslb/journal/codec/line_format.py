@@ -97,6 +97,8 @@ class ReportLine(InputLine, tag="report"):
     via: str = ""
     expiring: dict[int, float] = {}
     cut_off: bool = False
+    followed: bool = False
+    """Whether the report could share the next event's pass."""
 
 
 class SettingsLine(InputLine, tag="settings"):
@@ -142,6 +144,8 @@ class EventBatchLine(InputLine, tag="events"):
     """A batch of zone results that the controller handled in one step."""
 
     events: list[tuple[str, msgspec.Raw]]
+    followed: bool = False
+    """As in `ReportLine`."""
 
 
 # ----------------------------------------------------------------------------------- outputs

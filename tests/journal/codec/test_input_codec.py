@@ -52,7 +52,8 @@ EVENTS = (
     events_and_actions.EndpointsDiscovered(DISCOVERED_TARGETS),
     events_and_actions.MemberConfigsCompared("digest"),
     events_and_actions.ReportArrived(
-        Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decode_reasons({1: "no"}))
+        Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decode_reasons({1: "no"})),
+        is_followed=True,
     ),
     events_and_actions.ReportArrived(
         Report(
@@ -151,6 +152,9 @@ EVENTS = (
     ),
     events_and_actions.ZoneResultBatch(
         (events_and_actions.ZoneLookupEnded(NAME, ZONE), events_and_actions.MarkerRead(ZONE, None))
+    ),
+    events_and_actions.ZoneResultBatch(
+        (events_and_actions.ZoneLookupEnded(NAME, ZONE),), is_followed=True
     ),
     events_and_actions.CommandReceived(9, Command("drain", ("192.0.2.1",), "kim", "disk")),
     events_and_actions.DeadlineReached(),
