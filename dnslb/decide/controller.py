@@ -545,9 +545,9 @@ class Controller:
         if named_cfg.naming:
             self._actions.append(UseNames(named_cfg))
         settings = named_cfg.with_discovery(self._discovery.targets, self._check_detector.checks)
-        get_owned = self._store.owned_addresses
-        settings = with_removed_endpoints(settings, old_settings, get_owned)
-        settings = self._lingering.add_to(settings, old_settings, get_owned, now.mono)
+        get_published = self._store.possible_addresses
+        settings = with_removed_endpoints(settings, old_settings, get_published)
+        settings = self._lingering.add_to(settings, old_settings, get_published, now.mono)
         self._settings = settings
         self._use_endpoints()
         moved_zones = self._zones.configure(settings)

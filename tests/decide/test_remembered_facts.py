@@ -11,7 +11,9 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
+from dnslb.decide.status.watchdog import failure_recorder
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
+from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 ZONE, WWW = "example.org", "www.example.org"
@@ -254,3 +256,73 @@ def test_reload_takes_effect_after_a_brief_loss_of_the_lease(term, active_digest
     sim.feed(SettingsChanged(settings(make_balancer(WWW, A, B, IP_C), digest="new")))
     sim.feed(LeaseChanged(sim.make_lease(term=term)))
     assert sim.state.checkpoint.precedent.digest == active_digest
+
+
+@pytest.mark.parametrize("fails_during_pause", [False, True])
+def test_down_after_continues_over_a_restart_during_a_pause(fails_during_pause):
+    sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
+    if not fails_during_pause:
+        sim.vote_all({A: "down"})
+        sim.wait(10)
+    assert sim.command("pause").ok
+    sim.vote_all({A: "down"})
+    sim.wait(70)
+    sim = successor_of(sim).start()
+    sim.vote_all({A: "down", B: "up"})
+    sim.wait(15)
+    assert sim.dns(WWW) == (A, B)
+    assert sim.command("resume").ok
+    sim.wait(5)
+    assert sim.dns(WWW) == (B,)
+    assert sim.state.facts.failures == {}
+
+
+def test_pause_does_not_store_the_failure_of_a_withdrawn_address():
+    sim = healthy_sim()
+    sim.vote_all({A: "down"})
+    assert sim.command("pause").ok
+    sim.wait(10)
+    assert sim.state.facts.failures == {}
+
+
+def test_down_after_continues_over_a_restart_during_a_force_up():
+    sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
+    assert sim.command("force-up", A, insist=True).ok
+    sim.vote_all({A: "down"})
+    sim.wait(70)
+    sim = successor_of(sim).start()
+    sim.vote_all({A: "down", B: "up"})
+    sim.wait(15)
+    assert sim.dns(WWW) == (A, B)
+    assert sim.command("clear", A, insist=True).ok
+    sim.wait(5)
+    assert sim.dns(WWW) == (B,)
+    assert sim.state.facts.failures == {}
+
+
+def test_failure_in_a_rejected_withdrawal_keeps_its_start_over_a_restart():
+    sim = healthy_sim(make_balancer(WWW, A, B, max_withdraw=0.0), guard=GuardSettings(1.0))
+    sim.vote_all({A: "down"})
+    failed_wall = sim.now.wall
+    sim.wait(10)
+    assert sim.command("drop", *sim.held_ids()).ok
+    sim.wait(70)
+    sim = successor_of(sim).start()
+    sim.vote_all({A: "down", B: "up"})
+    sim.wait(15)
+    assert sim.dns(WWW) == (A, B)
+    assert sim.status.loadbalancers[WWW].down_since == {A: pytest.approx(failed_wall, abs=0.01)}
+
+
+def test_failures_kept_on_purpose_leave_room_for_a_pending_failover(monkeypatch):
+    monkeypatch.setattr(failure_recorder, "ROWS_MAX", 2)
+    kept_lbs = [make_balancer(f"n{i}.{ZONE}", IP_C, IP_D) for i in range(3)]
+    sim = healthy_sim(*kept_lbs, make_balancer(WWW, A, B))
+    assert sim.command("force-up", IP_C, insist=True).ok
+    sim.vote_all({IP_C: "down"})
+    sim.wait(10)
+    assert len(sim.state.facts.failures) == 2
+    sim.refuse_writes(Failure("temporary", "HTTP 500"))
+    sim.vote_all({A: "down"})
+    sim.wait(10)
+    assert sorted(sim.state.facts.failures) == [f"n0.{ZONE} {IP_C}", f"{WWW} {A}"]

@@ -79,6 +79,8 @@ class FlapDamper:
     """Whether an operator's override is active on the address."""
     planned_failure: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
+    has_passed_checks: bool = False
+    """Whether this process has seen a majority for the address. A force-up is not one."""
 
     @property
     def last_ok_mono(self) -> float:
@@ -87,7 +89,7 @@ class FlapDamper:
 
     @property
     def has_been_up(self) -> bool:
-        """Whether this process has ever seen a majority for the address."""
+        """Whether the address has ever been up in this process, also by a force-up."""
         return self.up_since_mono is not None or self.last_healthy_mono > -math.inf
 
     def flap_count(self, now_mono: float) -> int:

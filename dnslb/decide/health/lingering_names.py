@@ -34,7 +34,7 @@ class LingeringNames:
         self,
         settings: Settings,
         old_settings: Settings,
-        owned: Callable[[str], Collection[str] | None],
+        owned: Callable[[str], Collection[str]],
         now_mono: float,
     ) -> Settings:
         """Return ``settings`` with `Settings.lingering` filled in, the newest name first."""

@@ -23,16 +23,16 @@ The check may not suit the address, so its replacement gets time for a first res
 
 
 def with_removed_endpoints(
-    settings: Settings, old_cfg: Settings, owned: Callable[[str], Collection[str] | None]
+    settings: Settings, old_cfg: Settings, owned: Callable[[str], Collection[str]]
 ) -> Settings:
     """Return ``settings`` with `LoadBalancer.removed` filled in.
 
     ``old_cfg`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb
-    has published for a name.
+    may have published for a name, including those of unconfirmed writes.
     """
     lbs = []
     for lb in settings.loadbalancers:
-        endpoints = removed_endpoints(lb, old_cfg.by_name.get(lb.name, lb), owned(lb.name) or ())
+        endpoints = removed_endpoints(lb, old_cfg.by_name.get(lb.name, lb), owned(lb.name))
         lbs.append(replace(lb, removed=endpoints) if endpoints else lb)
     return replace(settings, loadbalancers=tuple(lbs)) if any(o.removed for o in lbs) else settings
 

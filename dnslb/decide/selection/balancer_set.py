@@ -132,8 +132,11 @@ class BalancerSet:
         for name in names:
             lb = self.by_name[name].lb
             selection = self.by_name[name].choice
-            kept_addresses = {*selection.addresses, *(endpoint.address for endpoint in lb.removed)}
-            kept_addresses.intersection_update(self._store.owned_addresses(name) or ())
+            # An unchecked address that is about to be withdrawn may be someone else's.
+            unwanted_addresses = set(self._store.owned_addresses(name) or ()).difference(
+                selection.addresses, (endpoint.address for endpoint in lb.removed)
+            )
+            kept_addresses = self._store.possible_addresses(name) - unwanted_addresses
             if removed_endpoints(lb, lb, kept_addresses) != lb.removed:
                 return True
         return False
@@ -184,11 +187,11 @@ class BalancerSet:
             dirty_indexes.update(self.cast_tally.changed_indexes(previous_cast))
         self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
 
-    def has_been_up(self, name: str, address: str) -> bool:
+    def has_passed_checks(self, name: str, address: str) -> bool:
         """Return whether this process has seen a majority for a configured address."""
         balancer = self.by_name.get(name)
         damper = None if balancer is None else balancer.dampers.get(address)
-        return damper is not None and damper.has_been_up
+        return damper is not None and damper.has_passed_checks
 
     def _advance_failure_clocks(self, balancer: Balancer, now: Now) -> float:
         """Apply the votes to a name's failure clocks, and return when to do so again."""
@@ -214,7 +217,7 @@ class BalancerSet:
             address: row
             for address, row in self._stored_failures_by_name.get(name, {}).items()
             if not row.is_expired(now)
-            if address in clocks or not self.has_been_up(name, address)
+            if address in clocks or not self.has_passed_checks(name, address)
         }
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:

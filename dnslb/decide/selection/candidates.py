@@ -83,8 +83,11 @@ def _build_candidates(
     context: EvaluationContext,
 ) -> list[AddressCandidate]:
     """Advance each address's flap damper, and apply its overrides to the damped state."""
-    lb, votes, node_by_address = health.lb, bytearray(health.states), dict(health.lb.cordoned)
-    published_addresses, now = frozenset(context.dns_addrs or ()), context.now
+    lb = health.lb
+    votes = bytearray(health.states)
+    node_by_address = dict(health.lb.cordoned)
+    published_addresses = frozenset(context.dns_addrs or ())
+    now = context.now
     for position, override in enumerate(overrides):
         if override and override.kind == "force-up":
             votes[position] = UP
@@ -96,6 +99,8 @@ def _build_candidates(
         commands = [overrides[p] for p in entry.positions] if overrides else ()
         kind = override.kind if commands and (override := effective_override(commands)) else None
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
+        cast_vote = entry.vote(lb, health.states, is_forced_up=False)[1] if commands else vote
+        damper.has_passed_checks |= cast_vote == "up"
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
         down_due_mono = math.inf

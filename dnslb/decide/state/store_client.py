@@ -43,6 +43,7 @@ from dnslb.model.state.stored_state import (
     ConfigDigests,
     Flaps,
     LbAddress,
+    OwnedRRset,
     RecordDecisions,
     StateChange,
     StoredState,
@@ -315,12 +316,28 @@ class StoreClient:
 
     def owned_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
-        owned_by_key, lb = self.decisions.owned, self._settings.by_name.get(name)
+        rrsets = self._owned_rrsets(name)
+        return tuple(value for rrset in rrsets for value in rrset.values) if rrsets else None
+
+    def possible_addresses(self, name: str) -> set[str]:
+        """Return the addresses that any leader's writes, confirmed or not, may have left in DNS."""
+        rrsets = self._owned_rrsets(name)
+        return {value for rrset in rrsets for values in rrset.possible_values for value in values}
+
+    def certain_addresses(self, name: str) -> list[str]:
+        """Return the addresses that are in DNS whatever became of the unconfirmed writes."""
+        return [
+            value
+            for rrset in self._owned_rrsets(name)
+            for value in rrset.values
+            if all(value in values for values in rrset.possible_values)
+        ]
+
+    def _owned_rrsets(self, name: str) -> list[OwnedRRset]:
+        lb = self._settings.by_name.get(name)
         rtypes = MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes
-        rrsets = [owned_by_key.get(RRsetKey(name, rtype)) for rtype in rtypes]
-        if not any(rrsets):
-            return None
-        return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)
+        rrsets = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in rtypes)
+        return [rrset for rrset in rrsets if rrset is not None]
 
     def owned_ttl(self, name: str) -> tuple[int | None, bool]:
         """Return the stored TTL of our records at ``name``, and whether the provider raised it."""

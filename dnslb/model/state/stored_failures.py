@@ -9,7 +9,7 @@ from dnslb.model.current_time import Now
 FAILURE_EXPIRY_S = 600.0
 """How long a failure is remembered while nothing checks its address."""
 STORE_INTERVAL_S = 2.0
-"""How long a failure lasts before it is stored, and the least time between two commits."""
+"""How long a failure lasts before it is stored, and the usual time between two commits."""
 
 
 def failure_key(name: str, address: str) -> str:
@@ -68,7 +68,7 @@ class StoredFailure(StoredTimer):
     paused_s: float = 0.0
     """If it was not due then, for how long it had been due earlier."""
     is_withdrawn: bool = False
-    """Whether only a lagging name server may still have the address."""
+    """Whether no withdrawal is pending: only a name server lags, or it is kept on purpose."""
     unchecked_s: float | None = None
     """For how long the address had had no checks at ``stored_wall``; None if it had some."""
 

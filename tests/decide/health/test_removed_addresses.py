@@ -171,6 +171,34 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_removed_address_that_an_unconfirmed_write_may_have_added_is_checked(
+    has_restarted: bool,
+) -> None:
+    """Rule 4.10 of `safety.md`."""
+    sim = serving_sim(make_balancer(WWW, IP_B))
+    sim.holds_reads = True
+    sim.lose_responses(is_applied=True)
+    reload(sim, make_balancer(WWW, IP_A, IP_B))
+    sim.vote_all("up")
+    sim.wait(5)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    reload(sim, make_balancer(WWW, IP_B))
+    if has_restarted:
+        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state)
+        sim.holds_reads = True
+        sim.start()
+    assert checked_hosts(sim) == {IP_A, IP_B}
+    sim.vote_all({IP_A: "down", IP_B: "up"})
+    sim.wait(31)
+    assert "failover-blocked" in sim.alert_kinds()
+    sim.holds_reads = False
+    sim.finish_read()
+    sim.wait(15)
+    assert sim.dns(WWW) == (IP_B,)
+    assert checked_hosts(sim) == {IP_B}
+
+
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
     standby = make_endpoint(f"tcp://{IP_D}:8080", priority=1)
     old_sim = serving_sim(make_balancer(WWW, IP_A, standby))

@@ -90,6 +90,12 @@ class _ConditionTimers:
     health_inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
     """What ``health`` was computed from. Most scans are caused by a change to another name."""
 
+    def classify(self, lb: LoadBalancer, votes: list[int], operator: OperatorState) -> None:
+        """Bring ``health`` up to date."""
+        if (inputs := (lb, votes, operator)) != self.health_inputs:
+            self.health = classify_addresses(*inputs)
+            self.health_inputs = inputs
+
 
 class FailoverWatchdog:
     """Scans all names when an input has changed, and when a time limit expires.
@@ -118,6 +124,8 @@ class FailoverWatchdog:
         """By name, the addresses that have had a down vote but no majority for too long."""
         self.deadlines: dict[str, dict[str, WithdrawalDeadline]] = {}
         """By name and address. Each scan replaces the mapping."""
+        self.published_failures: dict[str, list[str]] = {}
+        """The failed addresses in DNS, by name. Those that are kept on purpose lack a deadline."""
         self.unknown_since: dict[str, float] = {}
         """Since when each name has had no address of known health. Each scan replaces it."""
         self.disputed_since: dict[str, float] = {}
@@ -152,6 +160,7 @@ class FailoverWatchdog:
                 self.blocked_failovers = []
                 self.possibly_down = {}
                 self.deadlines = {}
+                self.published_failures = {}
                 self.unknown_since = {}
                 self.disputed_since = {}
             self._timers = {}
@@ -188,19 +197,17 @@ class FailoverWatchdog:
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [states[index] for index in (*indexes, *removed_idx)]
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
-            if (is_suspect or self._failures.of(lb.name)) and not self._is_exempt(lb, context):
-                timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
-                if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
-                    timers.health = classify_addresses(*inputs)
-                    timers.health_inputs = inputs
-                unknown_ips = timers.health.unknown_ips
-                failovers += self._check_balancer(lb, votes, timers, start, context)
-                suspect_addrs = minority_down_addresses(lb, indexes, tally, unknown_ips)
-                self._time_disputes(lb, suspect_addrs, timers, start, context)
-                start_by_ip = {address: timers.disputed_since[address] for address in suspect_addrs}
-                overdue_addresses = self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono)
-                if overdue_addresses and context.lease is not None:
-                    self.possibly_down[lb.name] = overdue_addresses
+            if is_suspect or self._failures.of(lb.name):
+                dns_addrs = self._published_addresses(lb, context.now)
+                if not self._is_exempt(lb, context):
+                    timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
+                    timers.classify(lb, votes, self._store.operator)
+                    failovers += self._check_balancer(lb, votes, dns_addrs, timers, start, context)
+                    unknown_ips = timers.health.unknown_ips
+                    suspect_addrs = minority_down_addresses(lb, indexes, tally, unknown_ips)
+                    self._time_disputes(lb, suspect_addrs, timers, start, context)
+                    self._report_disputes(lb.name, suspect_addrs, timers, context)
+                self._note_published_failures(lb.name, dns_addrs)
             yield
         self._expose_timers()
         self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
@@ -218,6 +225,7 @@ class FailoverWatchdog:
         self._unconfirmed = {}
         self._served_ips = {}
         self.possibly_down = {}
+        self.published_failures = {}
 
     def _expose_timers(self) -> None:
         """Update the attributes from which the running timers are stored."""
@@ -251,6 +259,23 @@ class FailoverWatchdog:
             if since_mono < math.inf:
                 timers.disputed_since[address] = since_mono
 
+    def _report_disputes(
+        self,
+        name: str,
+        suspect_addrs: Collection[str],
+        timers: _ConditionTimers,
+        context: PassContext,
+    ) -> None:
+        """Add the addresses that have lacked a majority for too long to ``possibly_down``."""
+        start_by_ip = {address: timers.disputed_since[address] for address in suspect_addrs}
+        overdue_addresses = self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, context.now.mono)
+        if overdue_addresses and context.lease is not None:
+            self.possibly_down[name] = overdue_addresses
+
+    def _note_published_failures(self, name: str, dns_addrs: Collection[str]) -> None:
+        if addresses := [address for address in self._failures.of(name) if address in dns_addrs]:
+            self.published_failures[name] = addresses
+
     def _is_exempt(self, lb: LoadBalancer, context: PassContext) -> bool:
         """Return whether the guarantee leaves out a name, because it is new or paused."""
         if lb.table and self._store.new_names.is_new(lb.name):
@@ -263,13 +288,13 @@ class FailoverWatchdog:
         self,
         lb: LoadBalancer,
         votes: list[int],
+        dns_addrs: Mapping[str, bool],
         timers: _ConditionTimers,
         start: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
         health = timers.health
-        dns_addrs = self._published_addresses(lb, context.now)
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
         timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
@@ -386,7 +411,7 @@ class FailoverWatchdog:
             return True
         rejected_names = (rejection.lb for rejection in self._store.operator.dropped.values())
         may_be_kept = context.settings.drift != "restore" or {lb.name, ""} & {*rejected_names}
-        if not may_be_kept and address in self._stored_addresses(lb):
+        if not may_be_kept and address in self._store.possible_addresses(lb.name):
             return True
         if is_new:
             return not (leadership.is_led_by_other or leadership.is_attended(context.now.mono))
@@ -424,6 +449,16 @@ class FailoverWatchdog:
         failed_mono = deadline.began_mono if clock is None else clock.since_mono
         return max(deadline.began_mono, failed_mono + lb.policy.down_after_s)
 
+    def _all_down_alert_mono(
+        self, lb: LoadBalancer, addrs: Collection[str], timers: _ConditionTimers
+    ) -> float:
+        """Return when an alert is due for a name that has only the failed ``addrs`` in DNS."""
+        # Publishing another failed address, as a last resort, does not renew the deadline.
+        deadlines = (timers.deadlines[address] for address in addrs)
+        oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
+        due_mono = max(self._end_of_down_after(lb, address, oldest) for address in addrs)
+        return due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
+
     def _check_failures(
         self,
         lb: LoadBalancer,
@@ -452,11 +487,7 @@ class FailoverWatchdog:
         if not (judged_addrs and set(unwanted_addrs).issuperset(judged_addrs)):
             timers.is_all_down_late = False
         elif not (timers.is_all_down_late or has_all_down_alert):
-            # Publishing another failed address, as a last resort, does not renew the deadline.
-            deadlines = (timers.deadlines[address] for address in judged_addrs)
-            oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
-            due_mono = max(self._end_of_down_after(lb, a, oldest) for a in judged_addrs)
-            alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
+            alert_mono = self._all_down_alert_mono(lb, judged_addrs, timers)
             timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
         served_ips = self._served_by_lagging_servers(lb)
@@ -539,13 +570,13 @@ class FailoverWatchdog:
             possible = self._unconfirmed[zone.name].get(lb.name, set())
             confirmed = self._zones.published_addresses(lb.name) or ()
         else:
-            possible = self._stored_addresses(lb)
+            possible = self._store.possible_addresses(lb.name)
             stored_rtypes = self._stored_rtypes(lb)
             possible.update(a for a in lb.addresses if rtype_of(a) not in stored_rtypes)
             possible.update(
                 a for a in self._failures.of(lb.name) if self._stored_failure(lb, a, now)
             )
-            confirmed = self._store.owned_addresses(lb.name) or ()
+            confirmed = tuple(self._store.certain_addresses(lb.name))
         return dict.fromkeys(sorted(possible), False) | dict.fromkeys(confirmed, True)
 
     def _stored_rtypes(self, lb: LoadBalancer) -> set[str]:
@@ -562,11 +593,6 @@ class FailoverWatchdog:
                 withdrawals = decisions.metadata.withdrawn.get(key, ())
                 rtypes.update(rtype_of(address) for address, _ in withdrawals)
         return rtypes
-
-    def _stored_addresses(self, lb: LoadBalancer) -> set[str]:
-        """Return the addresses that the writes of any leader may have left in DNS."""
-        rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
-        return {a for rr in rrsets if rr for values in rr.possible_values for a in values}
 
     def _served_by_lagging_servers(self, lb: LoadBalancer) -> set[str]:
         """Return what the name servers return for a name, if it lags beyond `verify-timeout`."""

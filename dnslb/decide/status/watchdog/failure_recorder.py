@@ -7,7 +7,7 @@ write waits for these commits, and their failure is not an alert.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 
 from dnslb.decide.events_and_actions import Commit
@@ -57,17 +57,22 @@ class FailureRecorder:
         """When to call `propose` again even if nothing changes."""
         self._commit_ticket: int | None = None
         self._not_before_mono = -math.inf
-        self._inputs: tuple[object, object] = (None, None)
+        self._proposed_mono = -math.inf
+        self._inputs: tuple[Deadlines, Facts | None] = ({}, None)
         self._proposed = Facts()
 
     def propose(self, watchdog: FailoverWatchdog, now: Now) -> list[Commit]:
         """Return a commit of the rows that have changed, or [] if none is needed now."""
         deadlines = watchdog.deadlines
         if deadlines is not self._inputs[0] or self._store.facts is not self._inputs[1]:
+            if self._has_stored_deadline_ended(self._inputs[0], deadlines):
+                # The next process would take the row for proof that the address is still in DNS.
+                self._not_before_mono = self._proposed_mono + _COMPARE_INTERVAL_S
             self._inputs = (deadlines, self._store.facts)
             has_timers = deadlines or watchdog.unknown_since or watchdog.disputed_since
             has_work = (
                 has_timers
+                or watchdog.published_failures
                 or self._stored().tables_in_use
                 or self._propagation.lagging_withdrawals()
             )
@@ -83,6 +88,7 @@ class FailureRecorder:
             return []
         commit = self._store.propose(change)
         self._commit_ticket = commit.ticket
+        self._proposed_mono = now.mono
         self._not_before_mono = now.mono + STORE_INTERVAL_S
         self.due_mono = self._not_before_mono
         return [commit]
@@ -97,6 +103,15 @@ class FailureRecorder:
             self._not_before_mono += _RETRY_DELAY_S
             self.due_mono = self._not_before_mono
         return True
+
+    def _has_stored_deadline_ended(self, old_deadlines: Deadlines, deadlines: Deadlines) -> bool:
+        """Return whether a failure that is stored, or about to be, has just lost its deadline."""
+        uncommitted_keys = () if self._commit_ticket is None else self._proposed.failures
+        keys = (*self._store.facts.failures, *uncommitted_keys)
+        return any(
+            address in old_deadlines.get(name, ()) and address not in deadlines.get(name, ())
+            for name, address in map(split_failure_key, keys)
+        )
 
     def _stored(self) -> Facts:
         facts = self._store.facts
@@ -129,7 +144,7 @@ class FailureRecorder:
         )
         lags = dict(self._lag_rows(dict(islice(lagging_rows, ROWS_MAX))))
         return Facts(
-            failures=dict(islice(self._current_rows(watchdog.deadlines, lags, now), ROWS_MAX)),
+            failures=dict(islice(self._current_rows(watchdog, lags, now), ROWS_MAX)),
             unknown_names=dict(islice(unknown_rows, ROWS_MAX)),
             disputes=dict(islice(dispute_rows, ROWS_MAX)),
             lagging_rrsets=lags,
@@ -175,16 +190,37 @@ class FailureRecorder:
         return self._is_reached(refresh_mono, now) or row.is_expired(now)
 
     def _current_rows(
-        self, deadlines: Deadlines, lags: Mapping[str, StoredLag], now: Now
+        self, watchdog: FailoverWatchdog, lags: Mapping[str, StoredLag], now: Now
     ) -> Iterator[tuple[str, StoredFailure]]:
-        """Yield the rows that should be stored, those that already are first."""
-        old_rows = self._store.facts.failures
-        for key, row in old_rows.items():
-            if (current_row := self._renew(key, row, deadlines, now)) is not None:
+        """Yield the rows that should be stored, those that can lead to a page first.
+
+        Of those and of the others, the rows that are already stored come first.
+        """
+        deadlines = watchdog.deadlines
+        published = watchdog.published_failures
+        kept_rows = []
+        for key, row in self._store.facts.failures.items():
+            if (current_row := self._renew(key, row, watchdog, now)) is None:
+                continue
+            name, address = split_failure_key(key)
+            if current_row.is_withdrawn and address in published.get(name, ()):
+                kept_rows.append((key, current_row))
+            else:
                 yield key, current_row
         pairs = [(name, address) for name, addresses in deadlines.items() for address in addresses]
         for row_key, lag in lags.items():
             pairs += ((row_key.rpartition(" ")[0], value) for value in lag.withdrawn_values)
+        yield from self._new_rows(pairs, deadlines, now)
+        yield from kept_rows
+        all_pairs = ((name, address) for name in published for address in published[name])
+        kept_pairs = (pair for pair in all_pairs if pair[1] not in deadlines.get(pair[0], ()))
+        yield from self._new_rows(kept_pairs, deadlines, now)
+
+    def _new_rows(
+        self, pairs: Iterable[tuple[str, str]], deadlines: Deadlines, now: Now
+    ) -> Iterator[tuple[str, StoredFailure]]:
+        """Yield the rows that are due and not stored yet, for these names and addresses."""
+        old_rows = self._store.facts.failures
         for name, address in pairs:
             key = failure_key(name, address)
             clock = self._balancers.failures.of(name).get(address)
@@ -196,17 +232,22 @@ class FailureRecorder:
                 yield key, _to_row(clock, deadlines.get(name, {}).get(address), now)
 
     def _renew(
-        self, key: str, row: StoredFailure, deadlines: Deadlines, now: Now
+        self, key: str, row: StoredFailure, watchdog: FailoverWatchdog, now: Now
     ) -> StoredFailure | None:
         """Return a stored failure as it should be stored now, or None if it is obsolete."""
         name, address = split_failure_key(key)
         clock = self._balancers.failures.of(name).get(address)
-        deadline = deadlines.get(name, {}).get(address)
+        deadline = watchdog.deadlines.get(name, {}).get(address)
+        may_be_served = (
+            deadline is not None
+            or address in watchdog.published_failures.get(name, ())
+            or self._propagation.is_unverified(str(RRsetKey(name, rtype_of(address))))
+        )
         if clock is None or clock.confirmed_mono is None:
             is_kept = clock is not None or not self._has_recovered(name, address)
         elif not (deadline or self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now)):
             is_kept = True  # With many names, the watchdog starts a deadline later than the clock.
-        elif deadline or self._propagation.is_unverified(str(RRsetKey(name, rtype_of(address)))):
+        elif may_be_served:
             is_current = self._is_current(row, name, clock, deadline, now)
             return row if is_current else _to_row(clock, deadline, now)
         else:
@@ -215,8 +256,8 @@ class FailureRecorder:
         return row if is_kept and not self._is_reached(expires_mono, now) else None
 
     def _has_recovered(self, name: str, address: str) -> bool:
-        failures = self._balancers.failures
-        return self._balancers.has_been_up(name, address) or failures.has_recovered(name, address)
+        has_passed_checks = self._balancers.has_passed_checks(name, address)
+        return has_passed_checks or self._balancers.failures.has_recovered(name, address)
 
     def _is_current(
         self,
@@ -231,11 +272,9 @@ class FailureRecorder:
             return False
         if (row.unchecked_s is None) != (clock.unchecked_s(now.mono) is None):
             return False
-        if deadline is None:
-            return True
-        if (row.late_s is None) != (deadline.late_s(now.mono) is None):
+        if deadline and (row.late_s is None) != (deadline.late_s(now.mono) is None):
             return False
-        if deadline.first_due_mono > now.mono:
+        if deadline and deadline.first_due_mono > now.mono:
             self._is_reached(deadline.first_due_mono + STORE_INTERVAL_S, now)
         balancer = self._balancers.by_name.get(name)
         if balancer is None or row.down_s >= balancer.lb.policy.down_after_s:

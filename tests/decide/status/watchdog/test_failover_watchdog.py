@@ -401,6 +401,21 @@ def test_unconfirmed_write_of_the_previous_leader_counts_until_the_zone_is_read(
     assert [alert.facts.failed for alert in failover_blocked_alerts(sim)] == [(IP_C,)]
 
 
+def test_address_that_an_unconfirmed_write_withdrew_is_not_said_to_be_in_dns():
+    old_sim = healthy_sim()
+    old_sim.lose_responses(is_applied=True)
+    old_sim.refuse_reads("timed out")
+    old_sim.vote_all({A: "down"})
+    old_sim.wait(1)
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
+    sim.refuse_reads("timed out")
+    sim.start().vote_all({A: "down", B: "up"})
+    sim.wait(40)
+    (alert,) = failover_blocked_alerts(sim)
+    assert sim.dns(WWW) == (B,)
+    assert alert.sentence.startswith(f"{A} is down but may still be in {WWW}")
+
+
 def test_address_that_the_provider_refused_is_not_reported_as_published():
     sim = healthy_sim()
     sim.refuse_writes(Failure("refused", "not allowed"))

@@ -254,6 +254,19 @@ def test_alert_fires_again_with_the_first_votes_after_a_restart():
     assert blocked(restarted(sim))
 
 
+@pytest.mark.parametrize("down_after_s", [3, 5, 6])
+def test_restarts_just_after_a_withdrawal_do_not_report_it_as_blocked(down_after_s):
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=down_after_s), capabilities=UNFENCED)
+    sim.holds_writes = False
+    sim.vote_all({A: "down"})
+    sim.wait(down_after_s + 0.5)
+    assert sim.dns(WWW) == (B,)
+    for _ in range(15):
+        sim = restarted(sim)
+        sim.wait(3)
+        assert blocked(sim) == []
+
+
 def restarted_without_votes(sim: ControllerSim) -> ControllerSim:
     """Return the next process, which has a majority only for B."""
     sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
