@@ -156,9 +156,20 @@ class IncidentLog:
         return None if group is None else shown_alerts(self._firing(group.members))
 
     def adopt_incident(self, incident: Incident, now: Now) -> None:
-        """Take over an incident that was notified from another log, in order to resolve it."""
-        if problems := tuple(p for p in incident.problems if p[:2] not in self._group_by_key):
-            self._restore(replace(incident, problems=problems, unsent=0), now.mono)
+        """Take over an incident that was notified from another log, in order to resolve it.
+
+        If this log has its id already, the receiver knows only one incident. That must stay open
+        while a critical alert of either one fires.
+        """
+        problems = tuple(p for p in incident.problems if p[:2] not in self._group_by_key)
+        unsent = 0
+        if (group := self._groups.get(incident.id)) is not None:
+            firing = (p for p in problems if p[2] == "critical" and self._fires(p[:2], "critical"))
+            problems = tuple(firing)
+            problems += group.incident.problems if problems else ()
+            unsent = group.incident.unsent
+        if problems:
+            self._restore(replace(incident, problems=problems, unsent=unsent), now.mono)
 
     def continue_incident(self, incident: Incident, now: Now) -> None:
         """Continue another log's incident with its undelivered messages, as after a restart."""
@@ -235,6 +246,8 @@ class IncidentLog:
     def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
         """Return the open incident that has every cause of a problem, or quoted it as obstacle."""
         for group in (group for group in self._groups.values() if group.members and group.evidence):
+            if problem.is_new_error(group.evidence.keys(), group.incident.ended_wall):
+                continue
             if problem.is_explained_by(group.evidence.keys()):
                 return group
             if problem.severity == "critical" and digest(*key) in group.evidence:
@@ -426,22 +439,18 @@ class IncidentLog:
             elif remind_s and incident.severity == "critical":
                 age_s = now.wall - (incident.sent_wall or incident.since_wall)
                 if age_s >= remind_s and (alerts := shown_alerts(self._firing(group.members))):
-                    yield Notification(incident, "firing", alerts, is_reminder=True)
+                    # The alert that opened the incident may have ended.
+                    current = replace(incident, summary=_summary(alerts[0], len(alerts) - 1))
+                    yield Notification(current, "firing", alerts, is_reminder=True)
 
     def _alerts_to_send(self, group: _Group) -> tuple[StatusAlert, ...]:
         """Return an incident's firing alerts, and those that ended before they were delivered."""
         incident = group.incident
         by_key = {key_of(alert): alert for alert in shown_alerts(self._firing(group.members))}
-        by_end_time: dict[float, list[Problem]] = {}
-        for key, (problem, seen_wall) in group.undelivered.items():
-            if not (incident.problems and self._fires(key, problem.severity)):
-                by_end_time.setdefault(seen_wall, []).append(problem)
-        for seen_wall in sorted(by_end_time, reverse=True):
-            for alert in shown_alerts(by_end_time[seen_wall]):
-                newer_alert = by_key.get(key_of(alert))
-                if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
-                    message = f"{alert.sentence} (as of {to_time(int(seen_wall))})"
-                    by_key[key_of(alert)] = alert._replace(sentence=message)
+        for alert in self._ended_alerts(group):
+            newer_alert = by_key.get(key_of(alert))
+            if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
+                by_key[key_of(alert)] = alert
         alerts = list(by_key.values())
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
@@ -450,7 +459,20 @@ class IncidentLog:
             seen = {*group.undelivered, *self._problems, *map(key_of, alerts)}
             unseen = (key for key in group.members if key[0] == incident.kind and key not in seen)
             alerts += (stored_peer_alert(incident, subject) for _, subject in unseen)
+        if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
+            # The obstacle is the news, and a message lists only its first alerts.
+            alerts.sort(key=lambda alert: alert.kind == Kind.FAILOVER_BLOCKED)
         return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
+
+    def _ended_alerts(self, group: _Group) -> Iterator[StatusAlert]:
+        """Yield an incident's undelivered alerts that have ended, the latest first."""
+        by_end_time: dict[float, list[Problem]] = {}
+        for key, (problem, seen_wall) in group.undelivered.items():
+            if not (group.incident.problems and self._fires(key, problem.severity)):
+                by_end_time.setdefault(seen_wall, []).append(problem)
+        for seen_wall in sorted(by_end_time, reverse=True):
+            for alert in shown_alerts(by_end_time[seen_wall]):
+                yield alert._replace(sentence=f"{alert.sentence} (as of {to_time(int(seen_wall))})")
 
     def record_delivery(self, message: Notification, now: Now) -> None:
         """Record a delivery. The incident may have changed while it was in progress."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Mapping, Set as AbstractSet
+from collections.abc import Container, Mapping, Set as AbstractSet
 from typing import NamedTuple
 
 from dnslb.alerts.labels import with_shown_subject
@@ -65,6 +65,8 @@ class Problem(NamedTuple):
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
     continues: Key | None = None
     """For an alert about a name of unknown health, the outage that it would keep from resolving."""
+    error: str = ""
+    """For a provider's failure, the evidence of its exact error."""
 
     @property
     def severity(self) -> Severity:
@@ -78,6 +80,14 @@ class Problem(NamedTuple):
     def is_explained_by(self, evidence: AbstractSet[str]) -> bool:
         """Return whether ``evidence`` shows each of its causes."""
         return bool(self.causes) and not any(map(evidence.isdisjoint, self.causes))
+
+    def is_new_error(self, evidence: Container[str], ended_wall: float) -> bool:
+        """Return whether it is another error than an incident's, whose alerts had ended before.
+
+        The provider has worked in between, so its errors need not have the same cause.
+        """
+        is_later = 0 < ended_wall < self.alert.since_wall
+        return is_later and bool(self.error) and self.error not in evidence
 
 
 def digest(*parts: object) -> str:
@@ -194,8 +204,9 @@ class _ProblemBuilder:
         if summary.kind == Kind.ZONE_ERRORS and root.subject not in self._separate_zones:
             problem = problem._replace(alert=summary._replace(severity=root.severity))
             evidence.add(digest("provider", self._status.provider_of(root.subject)))
-        has_evidence = evidence and root.severity == "critical"
-        return problem._replace(causes=(frozenset(evidence),) if has_evidence else ())
+        if not evidence or root.severity != "critical":
+            return problem
+        return problem._replace(causes=(frozenset(evidence),), error=_error_evidence(root))
 
     def _with_effect(self, root: Problem, effect: StatusAlert) -> Problem:
         """Return a root cause with what one of its consequences adds to it."""
@@ -241,11 +252,11 @@ class _ProblemBuilder:
         errors vary between attempts and zones, so the provider itself counts too.
         """
         facts = alert.facts or NO_FACTS
-        if not (facts.server or facts.provider_error):
+        if not (error := _error_evidence(alert)):
             return set()
         view = self._view(alert)
         is_separate = (view.zone if view else alert.subject) in self._separate_zones
-        evidence = {digest(facts.server or facts.provider_error)}
+        evidence = {error}
         may_vary = alert.kind == Kind.ZONE_ERROR or not facts.is_refusal
         if alert.kind in _PROVIDER_KINDS and may_vary and not is_separate:
             evidence.add(digest("provider", self._status.provider_of(alert.subject)))
@@ -266,7 +277,10 @@ class _ProblemBuilder:
         site_by_address = {address.address: address.site for address in view.down_addresses}
         # An override or a removal that takes the last healthy address out is a cause of its own.
         if removed := _last_selected_addresses(view) - site_by_address.keys():
-            site_by_address |= {f"{address} (removed)": "" for address in sorted(removed)}
+            listed = {endpoint_view.endpoint.address for endpoint_view in view.endpoints}
+            for address in sorted(removed):
+                action = "overridden" if address in listed else "removed"
+                site_by_address[f"{address} ({action})"] = ""
             problem = problem._replace(failed_wall=view.history[-1].at_wall)
         causes = tuple(
             frozenset(
@@ -276,6 +290,12 @@ class _ProblemBuilder:
         )
         origins = frozenset(site or address for address, site in site_by_address.items())
         return problem._replace(causes=causes, name=view.name, origins=origins)
+
+
+def _error_evidence(alert: StatusAlert) -> str:
+    facts = alert.facts or NO_FACTS
+    error = facts.server or facts.provider_error
+    return digest(error) if error else ""
 
 
 def _site_evidence(site: str, outage: StatusAlert) -> str:

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from dnslb.alerts.display import completed
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
@@ -82,7 +83,7 @@ class IncidentTracker:
         self._firing_kinds: set[str] = set()
         # The problems that this instance is reporting in place of a leader.
         self._stand_in_problems: dict[Key, Problem] = {}
-        # The problems with failed addresses that had no incident when this instance last followed.
+        # The problems with failed addresses that other members may report in place of a leader.
         self._inherited_problems: dict[Key, Problem] = {}
         # The incidents that are known to be stored, besides those in a log's snapshot.
         self._confirmed: tuple[Incident, ...] = ()
@@ -109,7 +110,7 @@ class IncidentTracker:
         """Update both logs. ``can_send`` is whether notifications are configured."""
         if not is_leader:
             self._leave_cluster_log(now)
-        self._update_inherited_problems(problems, is_leader=is_leader)
+        self._update_inherited_problems(problems, now, is_leader=is_leader)
         if has_lasting_leader:
             self._stand_in_problems = self._unfinished_stand_in_problems(problems)
         else:
@@ -178,12 +179,17 @@ class IncidentTracker:
         return keys.intersection(p[:2] for incident in firing for p in incident.problems)
 
     def _update_inherited_problems(
-        self, problems: Mapping[Key, Problem], *, is_leader: bool
+        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool
     ) -> None:
         """Track the problems that another member may be reporting in place of a leader."""
         if is_leader:
             keys = self._inherited_problems.keys() - _critical_keys(self._cluster_incidents)
             self._inherited_problems = {key: problems[key] for key in keys if key in problems}
+            # A new process assumes that the leader before it lasted. Older members may know better.
+            is_new_process = now.mono - self._started_mono < _NEW_PROCESS_S
+            is_taking_over = self.shared_log is None
+            if (is_new_process or is_taking_over) and self._get_term():
+                self._inherited_problems |= self._unattended_problems(problems)
         else:
             self._inherited_problems = self._unattended_problems(problems)
 
@@ -253,6 +259,7 @@ class IncidentTracker:
         """Return whether this instance leads, and will add a root cause to an open page."""
         incidents = self._foreign_incidents if self.shared_log is not None else ()
         pages = (one for one in incidents if one.problems and one.severity == "critical")
+        pages = (page for page in pages if not root.is_new_error(page.evidence, page.ended_wall))
         return any(root.is_explained_by(set(page.evidence)) for page in pages)
 
     def _unfinished_stand_in_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
@@ -320,6 +327,16 @@ class IncidentTracker:
             current_log = self.shared_log or IncidentLog(self.last_stored, now)
             current_log.record_delivery(message, now)
             self.last_stored = current_log.incidents
+            self._record_delivery_of_own_copy(message, now)
+
+    def _record_delivery_of_own_copy(self, message: Notification, now: Now) -> None:
+        """Count a message of the cluster's log for the own copy of its incident, if it says all."""
+        sent = message.incident
+        for own in self.own.incidents:
+            is_covered = bool(own.problems) and set(own.problems).issubset(sent.problems)
+            is_covered &= sent.has_worsened or not own.has_worsened
+            if own.id == sent.id and own.unsent and is_covered:
+                self.own.record_delivery(replace(message, incident=own), now)
 
     def orphaned_incidents(self) -> list[Incident]:
         """Return the notified incidents that no other instance would resolve for this one.
@@ -342,7 +359,7 @@ class IncidentTracker:
             if incident.id in self._handoff_ids and not is_open_in_both_logs:
                 # If the leader has resolved it while our alert still fires, that opens a new one.
                 self.own.forget_incident(incident.id)
-            elif self.shared_log is not None and incident.id not in cluster_ids:
+            elif self.shared_log is not None:
                 is_notified = not (can_send and incident.unsent)
                 is_shared = incident.kind in _NO_LEADER or self._has_shared_id(incident)
                 is_shared |= incident.kind in _NO_TERM_KINDS

@@ -26,7 +26,8 @@ def alert_message(alert: StatusAlert) -> messages.Attention:
 def alert_message_with_facts(alert: StatusAlert, lb_names: Container[str]) -> messages.Attention:
     """Return an alert with its cause and facts; ``lb_names`` has all load balancers."""
     message = alert_message(alert)
-    message["part_of"], message["about"] = alert.part_of, alert_facts_message(alert, lb_names)
+    message["part_of"] = alert.part_of
+    message["about"] = alert_facts_message(alert, lb_names)
     facts = alert.facts or NO_FACTS
     group: messages.AlertGroup = {}
     if cause := facts.provider_error or next((kind for kind, _ in facts.causes), ""):

@@ -472,6 +472,37 @@ def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_si
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("site", ["", "fra"])
+def test_outage_that_began_as_a_warning_reminds_only_of_that_once_the_name_recovers(site):
+    www_lb = make_balancer(WWW, site_endpoint(site, A), B)
+    api_lb = make_balancer(API, site_endpoint(site, A), IP_C)
+    notifier = NotifyingController(www_lb, api_lb, warn_below=1.0)
+    notifier.sim.vote_all({A: "down"})
+    assert len(notifier.collect_incidents(70)) == 1
+    (warning,) = notifier.log.incidents
+    notifier.sim.vote_all({B: "down"})
+    assert notifier.collect_incidents(30) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({B: "up"})
+    assert notifier.collect_incidents(2 * RESOLVE_S) == []
+
+    (reminder,) = notifier.log.due_messages(notifier.sim.now, remind_s=60)
+    notifier.log.record_delivery(reminder, notifier.sim.now)
+    payload = build_payload(reminder, "one", notifier.sim.now.wall)
+    assert (payload["id"], payload["severity"]) == (warning.id, "critical")
+    assert payload["summary"] == warning.summary
+    assert payload["text"].startswith("reminder: warning: endpoint failure (")
+    assert f"{WWW} is down" not in payload["text"]
+    (incident,) = notifier.log.incidents
+    assert incident.summary.startswith(f"{WWW} is down")  # The resolution repeats this.
+
+    # The open incident must not absorb the next outage.
+    notifier.sim.vote_all({B: "down"})
+    assert notifier.collect_incidents(30) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all("up")
+    assert notifier.collect_incidents(3 * RESOLVE_S) == [f"resolved outage ({WWW})"] * 2
+
+
+@pytest.mark.slow
 def test_warning_about_further_servers_stays_apart_from_an_outage():
     lbs = (make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
     notifier = NotifyingController(*lbs, warn_below=1.0)

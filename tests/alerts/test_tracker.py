@@ -73,6 +73,29 @@ def test_members_without_a_lasting_leader_share_an_id_however_they_show_an_outag
     assert first_id == second_id
 
 
+@pytest.mark.parametrize(
+    ("term", "uptime_s", "led_s", "is_shared"),
+    [(3, 3, 1, True), (3, 60, 0, True), (3, 60, 1, False), (None, 3, 0, False)],
+)
+def test_new_leader_uses_the_id_of_followers_that_stand_in(term, uptime_s, led_s, is_shared):
+    alert = StatusAlert.new("critical", *ALL_DOWN, "www is down", "look")
+    problems = {ALL_DOWN: Problem(alert, ALL_DOWN, failed_wall=START.wall + uptime_s)}
+    ids = []
+    for is_leader in (True, False):
+        tracker = IncidentTracker((), "example", lambda: term, START)
+        tracker.start((), START)
+        for second in range(uptime_s - led_s, uptime_s):
+            tracker.update({}, START.advanced_by(second), is_leader=is_leader, can_send=True)
+        for second in range(15):
+            now = START.advanced_by(uptime_s + second)
+            tracker.update(
+                problems, now, is_leader=is_leader, can_send=True, has_lasting_leader=is_leader
+            )
+        ids += [message.incident.id for _, message in tracker.due(now, None)]
+    leader_id, follower_id = ids
+    assert (leader_id == follower_id) is is_shared
+
+
 class Member:
     """A tracker that is updated once a second, and whose messages are all delivered."""
 
@@ -172,6 +195,21 @@ def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
     assert member.messages == [("firing", incident.id)]
 
 
+@pytest.mark.parametrize("gap_s", [0, 30])
+def test_shared_id_is_not_resolved_while_a_later_outage_with_that_id_lasts(gap_s):
+    later_outage = (Kind.ALL_DOWN, "api")
+    member = Member()
+    member.run(12, ALL_DOWN, is_leader=True, is_attended=False)
+    member.run(gap_s, is_leader=True)
+    member.tracker.set_stored_incidents(member.tracker.shared_log.incidents)
+    member.run(12, later_outage, is_leader=False, is_attended=False)
+    incident_id = member.messages[0][1]
+    member.run(300, later_outage, is_leader=True)
+    assert member.messages == [("firing", incident_id)] * 2
+    member.run(70, is_leader=True)
+    assert member.messages[2:] == [("resolved", incident_id)]
+
+
 def test_new_leader_uses_the_id_of_a_member_that_saw_no_lasting_leader():
     follower = Member()
     follower.run(11, ALL_DOWN, is_leader=False, is_attended=False)
@@ -216,6 +254,40 @@ def test_quoted_obstacle_that_becomes_critical_does_not_page_again():
     assert states_sent({key: blocked}, later_problems) == [("firing", Kind.FAILOVER_BLOCKED)]
 
 
+@pytest.mark.parametrize("later_key", [ZONE_ERROR, (Kind.FAILOVER_BLOCKED, "api")])
+@pytest.mark.parametrize(
+    ("error", "since_s", "page_count"), [("denied", 85, 1), ("policy", 60, 1), ("policy", 85, 2)]
+)
+def test_other_error_of_a_provider_pages_if_it_began_after_the_first_had_ended(
+    later_key, error, since_s, page_count
+):
+    def provider_problem(key, error, since_s):
+        alert = StatusAlert.new("critical", *key, "bad", "look")
+        alert = alert._replace(since_wall=START.wall + since_s)
+        return Problem(alert, key, causes=(frozenset({error, "provider"}),), error=error)
+
+    key = (Kind.FAILOVER_BLOCKED, "www")
+    quoted = frozenset({digest(*ZONE_ERROR)})
+    blocked = provider_problem(key, "denied", 60)._replace(obstacles=quoted)
+    later = provider_problem(later_key, error, since_s)
+    startup_grace = [{}] * 4
+    messages = states_sent(*startup_grace, {key: blocked}, {}, {later_key: later})
+    assert [state for state, _ in messages] == ["firing"] * page_count
+
+
+def test_repeated_page_names_the_new_obstacle_before_the_blocked_failovers():
+    """A message has room for only the first 20 alerts."""
+    keys = [(Kind.FAILOVER_BLOCKED, name) for name in ("api", "www")]
+    problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key) for key in keys}
+    member = Member()
+    member.run_with(15, problems, is_leader=True, is_attended=True)
+    alert = StatusAlert.new("critical", *ZONE_ERROR, "bad", "look")._replace(since_wall=START.wall)
+    problems |= {ZONE_ERROR: Problem(alert, ZONE_ERROR), keys[1]: Problem(alert, ZONE_ERROR)}
+    member.tracker.update(problems, member.now, is_leader=True, can_send=True)
+    [(_, message)] = member.tracker.due(member.now, None)
+    assert [alert.kind for alert in message.alerts] == [Kind.ZONE_ERROR, Kind.FAILOVER_BLOCKED]
+
+
 @pytest.mark.parametrize(("error", "page_count"), [("refused", 0), ("timed out", 1)])
 def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, page_count):
     def zone_error(zone, text):
@@ -231,3 +303,27 @@ def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, 
     problems |= {key: problem, (Kind.FAILOVER_BLOCKED, "www"): Problem(problem.alert, key)}
     member.run_with(15, problems, is_leader=True, is_attended=False)
     assert len({incident_id for _, incident_id in member.messages[1:]}) == page_count
+
+
+@pytest.mark.parametrize(("stored_name", "message_count"), [("www", 1), ("api", 2)])
+def test_new_leader_sends_an_undelivered_page_of_both_logs_once(stored_name, message_count):
+    def stand_in(name):
+        key = (Kind.FAILOVER_BLOCKED, name)
+        problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key)}
+        tracker = IncidentTracker((), "example", lambda: 1, START)
+        tracker.start((), START)
+        for second in range(15):
+            now = START.advanced_by(second)
+            tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
+        return tracker, problems
+
+    tracker, problems = stand_in("www")
+    tracker.set_stored_incidents(stand_in(stored_name)[0].own.incidents)
+    sent_ids = []
+    for second in range(15, 20):
+        now = START.advanced_by(second)
+        tracker.update(problems, now, is_leader=True, can_send=True)
+        for log, message in list(tracker.due(now, None))[:1]:
+            tracker.record_delivery(log, message, now)
+            sent_ids.append(message.incident.id)
+    assert sent_ids == [sent_ids[0]] * message_count
