@@ -91,15 +91,13 @@ class AlertOracle:
         """Find the alerts that are due. Call this after each `Oracle.judge`."""
         oracle = self._oracle
         now = self._truth.now()
+        self._note_logged_alerts()
         old_timers_by_problem = self._timers_by_problem
         self._timers_by_problem = {}
         self.overdue_problems = []
         self.is_settled = True
         self._unconfirmed_problems = set()
         self._update_known_failures(old_timers_by_problem)
-        logged_alerts = self._truth.logged_alerts[self._logged_alert_count :]
-        self._logged_alert_count += len(logged_alerts)
-        self._note_noticed(old_timers_by_problem, [alert._asdict() for alert in logged_alerts])
         for copy in self._truth.copies_by_key.values():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
@@ -123,6 +121,14 @@ class AlertOracle:
                     self.is_settled = False
         self._noticed_problems.intersection_update(self._timers_by_problem)
         self._updated_at = now
+
+    def _note_logged_alerts(self) -> None:
+        """Note the alerts since the last `update`, as their process may end between two polls."""
+        logged_alerts = self._truth.logged_alerts[self._logged_alert_count :]
+        self._logged_alert_count += len(logged_alerts)
+        alerts = [alert._asdict() for alert in logged_alerts if alert.severity == "critical"]
+        self._note_noticed(self._timers_by_problem, alerts)
+        self._note_reported(alerts)
 
     def _update_known_failures(self, timers: Mapping[OverdueProblem, _ProblemTimer]) -> None:
         reported_at: defaultdict[ProviderCopy, dict[str, float]] = defaultdict(dict)
@@ -166,7 +172,7 @@ class AlertOracle:
     def _monitored_from(self, copy: ProviderCopy) -> float:
         """Return when dnslb has certainly checked a name for the first time."""
         expectations = self._oracle.expectations
-        known_at = max(copy.balancer.added_at, expectations.first_started_at)
+        known_at = max(copy.balancer.added_at, expectations.first_known_from(copy.balancer))
         return (
             known_at + SOURCE_LAG_S.get(copy.name.source, 0) + 3 + expectations.first_check_round_s
         )

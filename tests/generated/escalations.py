@@ -47,8 +47,18 @@ class Escalations:
     def _require_no_open_warning(self, name: str, title: str, undisturbed_from: float) -> None:
         warnings = self._open_warnings_by_id.values()
         has_warning = any(one.name == name and one.sent_at >= undisturbed_from for one in warnings)
-        if has_warning and self._has_every_failure(name):
+        if has_warning and self._has_every_failure(name) and not self._may_be_about_a_site(name):
             raise Violation("false-alarm", f'"{title}" does not have the id of its warning')
+
+    def _may_be_about_a_site(self, name: str) -> bool:
+        """Return whether a name's warning may be only `site-down`, which keeps its own incident."""
+        balancers = self._truth.balancers_by_name
+        own_entries = balancers[name].listed_entries
+        own_servers = {entry.server for entry in own_entries}
+        entries = (entry for balancer in balancers.values() for entry in balancer.listed_entries)
+        working_sites = {entry.site for entry in entries if entry.server not in own_servers}
+        has_failed_site = any(e.site and e.site not in working_sites for e in own_entries)
+        return has_failed_site and not self._truth.scenario.warns_below
 
     def _has_every_failure(self, name: str) -> bool:
         """Return whether no other server can be a further cause of a name's warning."""

@@ -71,6 +71,8 @@ class ExpectationModel:
         self.started_at, self.stopped_at = NEVER, LONG_AGO
         """When dnslb was last started after no instance was running, and when it last stopped."""
         self.first_started_at = NEVER
+        self.first_ready_from = NEVER
+        """When the first leader has certainly been elected."""
         self.downtime = Periods()
         """The finished periods in which no instance was running."""
         self.member_started_at = LONG_AGO
@@ -179,6 +181,13 @@ class ExpectationModel:
             return 4
         return self.page_interval_s(balancer, server_id) + 12
 
+    def first_known_from(self, balancer: Balancer) -> float:
+        """Return when a name can be known. Row: "a discovered name has never been looked up"."""
+        scenario = self.truth.scenario
+        has_election = scenario.members > 1 or scenario.lease_s
+        needs_leader = has_election and balancer.name.source in SOURCE_LAG_S
+        return self.first_ready_from if needs_leader else self.first_started_at
+
     def checked_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the standalone agents certainly check an entry."""
         if not self.truth.scenario.agents:
@@ -238,7 +247,7 @@ class ExpectationModel:
         name = balancer.name
         start_time = max(
             truth.servers[entry.server].changed_at,
-            self.first_started_at,
+            self.first_known_from(balancer),
             entry.override_changed_at,
             self.checked_from(balancer, entry),
         )

@@ -151,6 +151,7 @@ class LoggedAlert(NamedTuple):
     topic: str
     """Its subject; for a held change, whose id varies, the name."""
     part_of: str
+    sentence: str
 
 
 class GroundTruth:

@@ -75,6 +75,8 @@ class RecordHistory:
     written_types: set[str] = field(default_factory=set)
     interrupted_s: float = 0
     """For how long dnslb could not act since a published address began to fail."""
+    confirmed_until: float = LONG_AGO
+    """Until when dnslb has had the time to learn the outcome of its writes."""
     ideal_since: float = NEVER
     """Since when the name has had exactly the records that it should have."""
 
@@ -129,8 +131,10 @@ class Oracle:
     def on_start(self) -> None:
         """Note that dnslb was started after no instance was running."""
         self.is_running = True
-        self.expectations.on_start()
+        expectations = self.expectations
+        expectations.on_start()
         self.on_leader_change()
+        expectations.first_ready_from = min(expectations.first_ready_from, expectations.ready_from)
 
     def on_stop(self) -> None:
         self.is_running = False
@@ -375,17 +379,23 @@ class Oracle:
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
         # The guarantee counts an address as published while its RRset is neither read nor stored.
         known_types = set(map(record_type, (*published_values, *history.withdrawn_at_by_address)))
+        able_from = max(
+            self.writable_from(copy, is_urgent=True), self._undisturbed_from(copy, is_urgent=True)
+        )
+        write_s = self.write_times_for(copy, is_urgent=True).write_s
+        written_by = able_from + write_s
+        # So it does until the write that withdrew it is confirmed.
+        if now > written_by:
+            history.confirmed_until = now - write_s
+        withdrawals = history.withdrawn_at_by_address.items()
+        unconfirmed = {value for value, at in withdrawals if at > history.confirmed_until}
         if not self._has_unseen_recovery(copy, published_values) and not any(
             down_from < NEVER
-            and (value in published_values or record_type(value) not in known_types)
+            and (value in published_values | unconfirmed or record_type(value) not in known_types)
             for value, down_from in bounds.down_from.items()
         ):
             history.interrupted_s = 0
             return
-        able_from = max(
-            self.writable_from(copy, is_urgent=True), self._undisturbed_from(copy, is_urgent=True)
-        )
-        written_by = able_from + self.write_times_for(copy, is_urgent=True).write_s
         history.interrupted_s += max(0, min(now, written_by) - self._judged_at)
         if history.interrupted_s > LEADER_WAIT_S_MAX:
             self.obstacle_tracker.record_obstacle(Obstacle.NEW_LEADER, copy)

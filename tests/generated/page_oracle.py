@@ -40,6 +40,8 @@ POLL_INTERVAL_S = 6
 CRASH_LOOP_PAGE_S = 3
 """The time in which a crash loop pages, since it has no hold-down."""
 _ENDED_NOTE = "ended before it could be delivered"
+_ZONE_ERROR = re.compile(r": (?:in )?zone (.+?)(?:, dnslb cannot update .+?)?: (.+)")
+"""The zone and the provider's error, in the obstacle of a blocked failover."""
 _OUTAGE_FAMILY, _PROVIDER = "outage", "provider"
 _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE_FAMILY),
@@ -353,9 +355,12 @@ class PageOracle:
         if "failover-blocked" not in page.families:
             return
         lasting_causes = page.causes.intersection(self._active_causes())
+        names = self._ground_truth.balancers_by_name.keys()
         for alert in (one.alert for one in alerts if one.alert["kind"] == "failover-blocked"):
-            obstacle = alert["sentence"].partition(": zone ")[2]
-            is_quoted = obstacle and _tokenize(obstacle) <= page.text_tokens
+            error = _ZONE_ERROR.search(alert["sentence"])
+            # The error may name whichever name the provider was asked to change first.
+            tokens = _tokenize(" ".join(error.groups())) - names if error else set()
+            is_quoted = tokens and tokens <= page.text_tokens
             if is_quoted and _has_fault(lasting_causes, self._providers_of(*_alert_key(alert))):
                 yield _alert_key(alert)
 
@@ -723,6 +728,7 @@ class PageOracle:
                 for page in self._open_pages_by_id.values()
             ):
                 self._unpaged_alerts_by_key.pop(key, None)
+                self._note_page_after_hold_down(tracked_alert)
                 continue
             previous_sighting = self._unpaged_alerts_by_key.get(key)
             is_same_episode = previous_sighting and (
@@ -756,6 +762,17 @@ class PageOracle:
                 lasted_until,
             )
         self._check_page_deadlines(present_keys, now)
+
+    def _note_page_after_hold_down(self, linked_alert: _LinkedAlert) -> None:
+        """Note a page that a covered alert may have opened, since an older one need not have it."""
+        now = self._ground_truth.now()
+        key = _alert_key(linked_alert.alert)
+        began_at, _ = self._episodes_by_key.get(key, (NEVER, NEVER))
+        for page in self._open_pages_by_id.values():
+            if began_at <= page.sent_at <= began_at + PAGE_DEADLINE_S:
+                causes = self._causes_of(linked_alert)
+                if _page_covers_alert(page, _UnpagedAlert(linked_alert, causes, *[now] * 4)):
+                    page.covered_keys.add(key)
 
     def _check_page_deadlines(self, present_keys: set, now: float) -> None:
         for key, tracked_alert in list(self._unpaged_alerts_by_key.items()):

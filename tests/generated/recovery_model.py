@@ -131,8 +131,10 @@ class RecoveryModel:
         return any(self._may_pass(balancer, entry) for entry in balancer.entries_by_server.values())
 
     def _may_pass(self, balancer: Balancer, entry: ServerEntry) -> bool:
-        if entry.override_kind:
-            return entry.override_kind == "force-up"
+        """Return whether an address may keep its name up, if only as a drained last resort."""
+        override = self._truth.override_of(balancer, entry)
+        if override and not override.has_last_resort(balancer, entry):
+            return override.kind == "force-up"
         check = balancer.name.check
         is_voted_down = self._truth.majority_result(check, entry.server) is False
         return not is_voted_down and True in self._truth.votes(check, entry.server)

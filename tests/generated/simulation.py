@@ -325,16 +325,17 @@ class _LogHandler(logging.Handler):
             self._log(f"{MEMBER.get()} {record.levelname}: {self.format(record)}")
         if record.levelno >= logging.WARNING and record.getMessage().startswith("alert firing"):
             self._truth.alert_logged_at = self._truth.now()
-            self._record_alert(vars(record).get("fields", {}))
+            sentence = record.getMessage().partition(": ")[2]
+            self._record_alert(vars(record).get("fields", {}), sentence)
         if record.exc_info:
             self.internal_error = self.internal_error or self.format(record)
 
-    def _record_alert(self, fields: dict[str, str]) -> None:
+    def _record_alert(self, fields: dict[str, str], sentence: str) -> None:
         if "subject" in fields:
             identity = (fields["kind"], fields["subject"], fields["severity"])
             is_change = fields["kind"].startswith("held-")
             topic = fields.get("lb", "") if is_change else fields["subject"]
-            alert = LoggedAlert(MEMBER.get(), *identity, topic, fields.get("part_of", ""))
+            alert = LoggedAlert(MEMBER.get(), *identity, topic, fields.get("part_of", ""), sentence)
             self._truth.logged_alerts.append(alert)
 
 
