@@ -174,7 +174,8 @@ class _ProblemBuilder:
             if alert is not root:
                 effects.append((alert, key))
                 roots[key] = self._with_effect(roots[key], alert)
-        problems = dict(roots)
+        # Only now is a root's severity known, because its effects can raise it.
+        problems = {key: _without_warning_evidence(root) for key, root in roots.items()}
         for alert, key in effects:
             shown_alert = roots[key].alert
             problem = Problem(
@@ -204,7 +205,7 @@ class _ProblemBuilder:
         if summary.kind == Kind.ZONE_ERRORS and root.subject not in self._separate_zones:
             problem = problem._replace(alert=summary._replace(severity=root.severity))
             evidence.add(digest("provider", self._status.provider_of(root.subject)))
-        if not evidence or root.severity != "critical":
+        if not evidence:
             return problem
         return problem._replace(causes=(frozenset(evidence),), error=_error_evidence(root))
 
@@ -290,6 +291,13 @@ class _ProblemBuilder:
         )
         origins = frozenset(site or address for address, site in site_by_address.items())
         return problem._replace(causes=causes, name=view.name, origins=origins)
+
+
+def _without_warning_evidence(root: Problem) -> Problem:
+    """Drop the evidence of a provider's error that is only a warning, so that it joins no page."""
+    is_provider_error = root.alert.kind != Kind.OUTAGE
+    is_warning = is_provider_error and root.severity != "critical"
+    return root._replace(causes=(), error="") if is_warning else root
 
 
 def _error_evidence(alert: StatusAlert) -> str:

@@ -763,4 +763,16 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=15,
     ),
+    "a zone's warning pages apart from its provider once it blocks a failover": Scenario(
+        9403992,
+        tuple(Name(f"n{i}", (1, 2), zone=f"z{i}.example", existing="same") for i in range(5)),
+        (
+            Step("start", wait=10),
+            Step("disturb", 1, "n0.z0.example", "check", wait=1, period=25),
+            Step("break", how="deny", wait=0),
+            Step("fail", 1, how="refused", wait=45),
+        ),
+        provider="exec",
+        verifies=False,
+    ),
 }
