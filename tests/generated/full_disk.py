@@ -1,4 +1,4 @@
-"""A file system that fills up, for the files that dnslb writes through `os` or SQLite."""
+"""A file system that fills up, for the files that dnslb writes through `os`, `Path` or SQLite."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ _real_pwrite = os.pwrite
 _real_posix_fallocate = os.posix_fallocate
 _real_statvfs = os.statvfs
 _real_connect = sqlite3.connect
+_real_write_text = Path.write_text
 
 
 class FillableDisk:
@@ -50,6 +51,13 @@ class FillableDisk:
     def posix_fallocate(self, descriptor: int, offset: int, length: int) -> None:
         self._require_room(descriptor, offset + length)
         _real_posix_fallocate(descriptor, offset, length)
+
+    def write_text(self, path: Path, text: str, *arguments: Any, **options: Any) -> int:
+        _real_write_text(path, "")
+        free_blocks = self._free_blocks(path)
+        if free_blocks is not None and _blocks_for(len(text)) > free_blocks:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return _real_write_text(path, text, *arguments, **options)
 
     def statvfs(self, path: str | Path) -> os.statvfs_result:
         result = _real_statvfs(path)
