@@ -127,6 +127,8 @@ class Disturbances:
                 self._expectations.on_checks_restart(balancer, now, now + duration_s, "stall")
             else:
                 balancer.blind_spots.add(now, now + duration_s, "stall")
+        if duration_s >= LONG_STALL_S:
+            self._expectations.long_stalls.add(now, now + duration_s)
         self._note_lease_lapse(duration_s)
         await self._runner.installation.pause(leader, duration_s)
 

@@ -31,6 +31,8 @@ AGENT_SYNC_INTERVAL_S = 10
 
 Row: "the first round of checks".
 """
+GATE_ALERT_S = 30
+"""Row: "the first round of checks"."""
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
 SOURCE_LAG_S |= {"ingress": 2, "route": 2, "targets": 3, "mixed": 3}
 DNS_SOURCE_REMOVAL_S = 100
@@ -75,6 +77,8 @@ class ExpectationModel:
         """When the first leader has certainly been elected."""
         self.downtime = Periods()
         """The finished periods in which no instance was running."""
+        self.long_stalls = Periods()
+        """The stalls of a leader after which withdrawals wait for a round of checks."""
         self.member_started_at = LONG_AGO
         """When any member was last started."""
         self.ready_from = NEVER
@@ -168,6 +172,12 @@ class ExpectationModel:
         """The time for the first check of every page. Row: "the first round of checks"."""
         spread_s = max(self._page_interval_by_server.values(), default=0) / 5
         return spread_s + (12 if spread_s and self._has_any_server_timed_out else 0)
+
+    @property
+    def is_round_starved(self) -> bool:
+        """Whether stalls have left too little time for one round of checks before its alert."""
+        now = self.truth.now()
+        return self.long_stalls.after_total(now - GATE_ALERT_S, self.first_check_round_s) > now
 
     def detection_s(self, balancer: Balancer, server_id: int) -> float:
         """Return how long the checks may take to notice the server's current state.

@@ -33,6 +33,7 @@ class Obstacle(Enum):
     """Its row, or the beginning of it, and the kinds of critical alerts that it justifies."""
 
     FEW_AGENTS = "too few agents report", f"no-quorum-of-agents gate-closed {_BLOCKED_KIND}"
+    FIRST_ROUND = "the first round of checks", "gate-closed"
     NEVER_PASSED = "the address has never passed its auto-detected check", _BLOCKED_KIND
     NONE_HEALTHY = "no address is healthy", f"all-down outage {_BLOCKED_KIND}"
     UNMANAGED = "the record is unmanaged", _BLOCKED_KIND

@@ -492,6 +492,8 @@ class Oracle:
         if not self.ground_truth.has_quorum_of_agents:
             for copy in values_by_copy:
                 self.obstacle_tracker.record_blocking_obstacle(Obstacle.FEW_AGENTS, copy)
+        if self.expectations.is_round_starved:
+            self.obstacle_tracker.record_obstacle_for_all(Obstacle.FIRST_ROUND)
         self.is_settled, self.late_violations = True, []
         for copy, values in values_by_copy.items():
             bounds = self.bounds_by_fqdn[copy.name.fqdn]
