@@ -405,8 +405,8 @@ class Kind(StrEnum):
         causes=(CREDENTIALS_REJECTED, RESIGNED, SERVER_SILENT), stops_failover=True, command="sync",
         steps="start-dns-server")
     ZONE_ERROR = Entry("zone-error", "zone error", CRITICAL + WARNING, "zone",
-        "A zone cannot be read or written. It is critical after 15 s, or at once if the provider "
-        "refuses.",
+        "A zone cannot be read or written. It is critical once the provider has failed for 15 s, "
+        "or refuses.",
         "Fix the provider's error, then run `dnslbctl sync`.",
         causes=(CREDENTIALS_REJECTED, NOT_READY, RESIGNED, SERVER_SILENT, ZONE_ERRORS),
         stops_failover=True, event="zone-error", command="sync", steps="start-dns-server")

@@ -775,4 +775,18 @@ REGRESSION_SCENARIOS = {
         provider="exec",
         verifies=False,
     ),
+    "writes that a stalled leader cancels become a critical error of the zone": Scenario(
+        9405006,
+        (Name("n0", (2, 6), check="bare", existing="same", down_after=5),),
+        (
+            Step("start"),
+            Step("disturb", 2, "n0.example.org", "pause", wait=2.4, period=2.6),
+            Step("fail", 2, how="timeout"),
+            Step("recover", 2, wait=20),
+        ),
+        provider="exec",
+        members=2,
+        call_s=1,
+        lease_s=15,
+    ),
 }

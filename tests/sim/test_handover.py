@@ -8,7 +8,6 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.publish.zone_worker import CancelledWrite
 from dnslb.decide.events_and_actions import MarkerClaimEnded, ZoneRead
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
@@ -221,10 +220,11 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interv
     assert successors(simulate(sim, 60, background_task=fail_reads)) == expected
 
 
-@pytest.mark.parametrize(("failure_type", "expected"), [(CancelledWrite, []), (Failure, ["m2"])])
-def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(failure_type, expected):
+@pytest.mark.parametrize(("is_cancelled", "expected"), [(True, []), (False, ["m2"])])
+def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(is_cancelled, expected):
     sim = HandoverSim()
-    event = MarkerClaimEnded("example.org", lease().token, failure_type("unknown", "interrupted"))
+    failure = Failure("unknown", "interrupted", is_cancelled=is_cancelled)
+    event = MarkerClaimEnded("example.org", lease().token, failure)
 
     async def fail_claims():
         await trio.sleep(FAULT_AT + 5)

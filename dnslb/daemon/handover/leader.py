@@ -22,7 +22,6 @@ from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.follower import TICK_S, HandoverFollower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
 from dnslb.daemon.handover.unanswered_calls import UnansweredCallTracker
-from dnslb.daemon.publish.zone_worker import CancelledWrite
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
@@ -142,7 +141,7 @@ class HandoverManager:
                 may_hang = True
             case _:
                 return
-        if isinstance(result, CancelledWrite):
+        if isinstance(result, Failure) and result.is_cancelled:
             return
         provider = self._context.settings().provider_of(zone).name
         is_write = not isinstance(event, ZoneRead)

@@ -245,12 +245,7 @@ class WriteScope:
             return Failure("unknown", f"{action} timed out; its outcome is unknown", jitter=jitter)
         cause = "this instance lost or was giving up its lease"
         message = f"{action} was interrupted because {cause}; its outcome is unknown"
-        return CancelledWrite("unknown", message, jitter=jitter)
-
-
-@dataclass(frozen=True, slots=True)
-class CancelledWrite(Failure):
-    """A write that dnslb itself cancelled before its timeout, so the provider is not at fault."""
+        return Failure("unknown", message, jitter=jitter, is_cancelled=True)
 
 
 READ_TIMEOUT_S = 60.0

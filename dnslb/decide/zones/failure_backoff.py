@@ -75,6 +75,8 @@ class FailureStreak:
     """The DNS server that did not respond the last time, if that was the cause."""
     next_step: str = ""
     """The next step that came with the last failure, if any."""
+    is_only_cancelled: bool = False
+    """Whether dnslb itself cancelled all these calls, so that nothing is known to be broken."""
 
 
 def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
@@ -88,4 +90,5 @@ def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> F
         failure.kind == "refused",
         failure.silent_server,
         failure.next_step if isinstance(failure, AdvisedFailure) else "",
+        failure.is_cancelled and (streak is None or streak.is_only_cancelled),
     )

@@ -322,6 +322,8 @@ class Failure:
     """Host and port of the DNS server, if the cause is that it does not respond."""
     is_isolated: bool = field(default=False, kw_only=True)
     """Whether the call that failed wrote a single RRset, so that the failure concerns no other."""
+    is_cancelled: bool = field(default=False, kw_only=True)
+    """Whether dnslb cancelled the call before its timeout, so that the provider is not at fault."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,6 @@ from dnslb.daemon.publish.zone_worker import (
     PREPARE_TIMEOUT_S,
     READ_TIMEOUT_S,
     SEND_TIMEOUT_S,
-    CancelledWrite,
 )
 from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
@@ -476,7 +475,7 @@ async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
         assert harness.events == []
         await trio.sleep(0.02)
         assert harness.failure.kind == "unknown"
-        assert isinstance(harness.failure, CancelledWrite)
+        assert harness.failure.is_cancelled
 
 
 async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit(
@@ -492,7 +491,7 @@ async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit
         assert harness.events == []
         await trio.sleep(SEND_TIMEOUT_S)
         assert harness.failure.kind == "unknown"
-        assert not isinstance(harness.failure, CancelledWrite)
+        assert not harness.failure.is_cancelled
 
 
 @pytest.mark.parametrize("new_lease", [None, lease(nonce="n2")])
@@ -507,7 +506,7 @@ async def test_a_lost_lease_ends_the_write_at_once(
         await harness.gate.wait_idle()
         await trio.testing.wait_all_tasks_blocked()
         assert harness.failure.kind == "unknown"
-        assert isinstance(harness.failure, CancelledWrite)
+        assert harness.failure.is_cancelled
 
 
 async def test_stall_beyond_the_lease_and_the_timeout_is_not_a_timeout(
@@ -519,7 +518,7 @@ async def test_stall_beyond_the_lease_and_the_timeout_is_not_a_timeout(
         await trio.sleep(1)
         autojump_clock.jump(2 * SEND_TIMEOUT_S)
         await trio.sleep(1)
-        assert isinstance(harness.failure, CancelledWrite)
+        assert harness.failure.is_cancelled
 
 
 async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockClock) -> None:

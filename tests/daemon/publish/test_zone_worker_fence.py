@@ -6,7 +6,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.publish.zone_worker import CancelledWrite
 from dnslb.decide.events_and_actions import (
     MarkerClaimEnded,
     MarkerRead,
@@ -117,7 +116,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
         await trio.sleep(1)
         (event,) = harness.events
         assert isinstance(event, MarkerClaimEnded)
-        assert isinstance(event.failure, CancelledWrite)
+        assert event.failure.is_cancelled
         assert event.failure.kind == "unknown"
         assert "lease" in event.failure.sentence
         assert (harness.fence.taken_tokens, harness.gate.in_flight_count) == ([], 0)

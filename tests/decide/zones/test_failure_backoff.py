@@ -60,6 +60,21 @@ def test_write_failure_alert_resolves_when_another_instance_leads(
     assert sim.status.zones["example.org"].error is None
 
 
+@pytest.mark.parametrize(("real_count", "severity"), [(0, "warning"), (1, "critical")])
+def test_writes_that_dnslb_cancelled_are_no_critical_error_of_the_zone(
+    real_count: int, severity: str
+) -> None:
+    """The blocked failover pages instead."""
+    sim = published_sim(IP_A, IP_B)
+    sim.write_failures += [Failure("unknown", "timed out")] * real_count
+    sim.write_failures += [Failure("unknown", "interrupted", is_cancelled=True)] * 20
+    sim.vote_all({IP_A: "down"})
+    sim.wait(35)
+    severity_by_kind = {alert.kind: alert.severity for alert in sim.status.attention}
+    assert severity_by_kind["zone-error"] == severity
+    assert severity_by_kind["failover-blocked"] == "critical"
+
+
 def test_first_write_conflict_is_retried_immediately() -> None:
     """Another writer was faster, so the zone is read and planned again."""
     sim = published_sim(IP_A, IP_B)
