@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from dnslb.net import tls
-from tests import default_run, isolation, program_users, scheduling, skip_ledger
+from tests import default_run, isolation, program_users, scheduling, scratch_space, skip_ledger
 from tests.alert_texts import _flawed_alerts, _readable_alerts
 from tests.system.kubernetes.kube_namespace import kube_namespace
 from tests.system.servers.kube_apiserver import SharedKubeServerPlugin, kube_apiserver
@@ -84,6 +84,6 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     skip_ledger.pytest_configure(config)
     program_users.pytest_configure(config)
-    for plugin in (default_run, isolation, scheduling):
+    for plugin in (default_run, isolation, scheduling, scratch_space):
         config.pluginmanager.register(plugin)
     config.pluginmanager.register(SharedKubeServerPlugin(config))
