@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from tests.generated.declarations import entries_by_kind, largest_team, source_kind_of
@@ -103,8 +104,11 @@ class NameSteps:
         self.oracle.released_names.clear()
 
     async def _let_due_deletions_finish(self) -> None:
-        """Wait briefly, because dnslb cannot stop a deletion that it has already sent."""
-        for _ in range(DELETION_S):
+        """Wait for one write, because dnslb cannot stop a deletion that it has already sent."""
+        oracle = self._runner.oracle
+        copies = self._truth.released_copies_by_key.values()
+        write_times_s = (oracle.write_times_for(copy, is_urgent=False).write_s for copy in copies)
+        for _ in range(DELETION_S + math.ceil(max(write_times_s, default=0))):
             releases = (r for r in self.oracle.released_names.values() if not r.needs_approval)
             if self._truth.is_paused or not any(map(self.oracle.may_be_deleting, releases)):
                 return
