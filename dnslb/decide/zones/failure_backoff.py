@@ -75,12 +75,19 @@ class FailureStreak:
     """The DNS server that did not respond the last time, if that was the cause."""
     next_step: str = ""
     """The next step that came with the last failure, if any."""
-    is_only_cancelled: bool = False
+    is_cancelled: bool = False
     """Whether dnslb itself cancelled all these calls, so that nothing is known to be broken."""
 
 
 def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
-    """Return the streak extended by one failure, or a new streak if ``streak`` is None."""
+    """Return the streak extended by one failure, or a new streak if ``streak`` is None.
+
+    A cancelled call shows nothing about the provider, so it never shares a streak with its errors.
+    """
+    if streak is not None and streak.is_cancelled != failure.is_cancelled:
+        if failure.is_cancelled:
+            return streak
+        streak = None
     return FailureStreak(
         1 if streak is None else streak.failures + 1,
         failure.sentence,
@@ -90,5 +97,5 @@ def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> F
         failure.kind == "refused",
         failure.silent_server,
         failure.next_step if isinstance(failure, AdvisedFailure) else "",
-        failure.is_cancelled and (streak is None or streak.is_only_cancelled),
+        failure.is_cancelled,
     )

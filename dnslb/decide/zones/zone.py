@@ -427,11 +427,13 @@ class ZoneState:
         """The zone's current failure, including a quarantined RRset's; None if there is none.
 
         It dates from the oldest streak, so that a further failure never lowers an alert's severity.
+        Calls that dnslb itself cancelled count only if nothing else fails.
         """
         streaks = (self.marker_errors, self.read_errors, self.write_errors)
         failures = [s for s in (*streaks, self.quarantine.oldest_failure) if s is not None]
         if not failures:
             return None
+        failures = [streak for streak in failures if not streak.is_cancelled] or failures
         oldest = min(failures, key=lambda streak: streak.since_mono)
         return replace(failures[0], since_wall=oldest.since_wall, since_mono=oldest.since_mono)
 

@@ -10,7 +10,8 @@ from dnslb.model.dns.records import Failure, FailureKind, ZoneReading
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
-IP_A, IP_B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+CANCELLED = Failure("unknown", "interrupted", is_cancelled=True)
 
 
 def published_sim(*addresses: str) -> ControllerSim:
@@ -67,12 +68,40 @@ def test_writes_that_dnslb_cancelled_are_no_critical_error_of_the_zone(
     """The blocked failover pages instead."""
     sim = published_sim(IP_A, IP_B)
     sim.write_failures += [Failure("unknown", "timed out")] * real_count
-    sim.write_failures += [Failure("unknown", "interrupted", is_cancelled=True)] * 20
+    sim.write_failures += [CANCELLED] * 20
     sim.vote_all({IP_A: "down"})
     sim.wait(35)
     severity_by_kind = {alert.kind: alert.severity for alert in sim.status.attention}
     assert severity_by_kind["zone-error"] == severity
     assert severity_by_kind["failover-blocked"] == "critical"
+
+
+def test_cancelled_writes_do_not_hide_the_refusal_of_another_name() -> None:
+    balancers = make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", IP_B, IP_C)
+    sim = ControllerSim(settings(*balancers)).start()
+    sim.vote_all("up")
+    sim.wait(5)
+    sim.refuse_writes(Failure("refused", "not authorised"))
+    sim.vote_all({IP_A: "down"})
+    sim.wait(3)
+    sim.refuse_writes(CANCELLED)
+    sim.vote_all({IP_C: "down"})
+    for _ in range(20):
+        sim.wait(1)
+        (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+        assert alert.severity == "critical"
+
+
+def test_time_of_cancelled_writes_does_not_count_against_the_provider() -> None:
+    sim = published_sim(IP_A, IP_B)
+    sim.refuse_writes(CANCELLED)
+    sim.vote_all({IP_A: "down"})
+    sim.wait(16)
+    sim.refuse_writes(Failure("temporary", "busy"))
+    sim.command("sync")
+    sim.wait(2)
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert (alert.severity, alert.sentence) == ("warning", "zone example.org: busy")
 
 
 def test_first_write_conflict_is_retried_immediately() -> None:

@@ -90,7 +90,7 @@ def provider_failure_alerts(
             if any(streak.error != oldest_failure.error for streak in zones.values()):
                 text = f"{len(zones)} zones{at_provider} have errors; the first to fail was {name}"
             text += f": {oldest_failure.error}"
-            blamed = [streak for streak in zones.values() if not streak.is_only_cancelled]
+            blamed = [streak for streak in zones.values() if not streak.is_cancelled]
             severity = _severity(blamed[:1], now)
             facts = _failure_facts(oldest_failure)
             subject = provider_alert_subject(provider)
@@ -168,7 +168,7 @@ def zone_lookup_alerts(
 
 def _severity(failures: Iterable[FailureStreak], now: Now) -> Severity:
     """Return the severity of provider failures: critical if they persist or one is a refusal."""
-    failures = (failure for failure in failures if not failure.is_only_cancelled)
+    failures = (failure for failure in failures if not failure.is_cancelled)
     if any(f.is_refusal or now.mono >= f.since_mono + _ZONE_CRITICAL_AFTER_S for f in failures):
         return "critical"
     return "warning"
