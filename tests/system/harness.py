@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import signal
 import socket
@@ -74,12 +75,15 @@ class Endpoint:
             if self._hangs:
                 self._hung_sockets.append(peer)
                 continue
-            with peer:
-                try:
-                    peer.recv(4096)
-                    peer.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
-                except OSError:
-                    continue
+            # A client that is paused or cut off before its request must not block the others.
+            threading.Thread(target=self._respond, args=(peer,), daemon=True).start()
+
+    @staticmethod
+    def _respond(peer: socket.socket) -> None:
+        with peer, contextlib.suppress(OSError):  # The client has given up.
+            peer.settimeout(WAIT_TIMEOUT_S)
+            peer.recv(4096)
+            peer.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
     def down(self) -> None:
         if self._socket is not None:
