@@ -170,6 +170,7 @@ class ApexHarness(DaemonHarness):
 
     def shift_weights(self, fra: object = 95, iad: object = 5) -> None:
         """Run the guide's command for a canary shift, with these weights."""
+        require_program("curl")
         (key_file := self.directory / "key").write_text(f"{API_KEY}\n")
         command = CANARY_SHIFT_SCRIPT.replace("/etc/dnslb/powerdns-key", str(key_file))
         command = command.replace("http://127.0.0.1:8081", self.server.url)
