@@ -9,6 +9,7 @@ from dnslb.alerts.hold_down import GAP_S_MAX
 from dnslb.alerts.problems import Problem, lacks_quorum
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.status import LoadBalancerView, Status
 
 RESOLVE_S = 60.0
@@ -115,7 +116,7 @@ def may_still_be_true(
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
     if entry.scope == "zone":
-        return _is_unread(status, subject.partition(" ")[0])
+        return _is_zone_unknown(status, subject.partition(" ")[0])
     if entry.scope not in ("name", "change"):
         return False
     return _is_name_unknown(status, kind, subject.partition(" ")[0], addresses, is_consequence)
@@ -127,7 +128,7 @@ def _is_name_unknown(
     entry = entry_of(kind)
     if (view := status.loadbalancers.get(name)) is None:
         # The name was removed, unless only this leader's configuration lacks it.
-        return status.active_config is not None and name in status.active_config.names
+        return is_covered(name, status.missing_names)
     if kind == Kind.FAILOVER_BLOCKED and 0 < view.living == view.total:
         return False
     if entry.stops_failover and entry.topic != "health" and _is_unread(status, view.zone):
@@ -140,12 +141,19 @@ def _is_name_unknown(
 
 
 def _is_site_unknown(status: Status, name: str) -> bool:
-    """Return whether a site has no healthy address, and one of unknown health."""
-    if not any(site.name == name and not site.counts.living for site in status.sites):
+    """Return whether a site has no healthy address, and may have one of unknown health."""
+    if (site := next((site for site in status.sites if site.name == name), None)) is None:
+        return bool(status.missing_names)
+    if site.counts.living:
         return False
     views = (view for view in status.loadbalancers.values() if name in view.sites)
     endpoints = (endpoint for view in views for endpoint in view.endpoints)
     return any(e.counts_as == "unknown" and e.endpoint.site == name for e in endpoints)
+
+
+def _is_zone_unknown(status: Status, name: str) -> bool:
+    """Return whether a zone is unread, or may be used only by names that this leader lacks."""
+    return _is_unread(status, name) or (bool(status.missing_names) and name not in status.zones)
 
 
 def _is_unread(status: Status, zone_name: str | None) -> bool:

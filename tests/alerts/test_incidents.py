@@ -20,7 +20,6 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (
     DNS_SUBJECT,
     AlertFacts,
-    ConfigView,
     Severity,
     StatusAlert,
     ZoneView,
@@ -227,7 +226,11 @@ def test_page_that_was_delivered_after_the_impact_is_sent_again_when_that_return
     ("key", "missing_data"),
     [
         (("declaration-refused", "Ingress a/b"), {"unreadable_sources": ("ingresses",)}),
-        (ALL_DOWN_KEY, {"active_config": ConfigView("another digest", {"www"})}),
+        (ALL_DOWN_KEY, {"missing_names": {"www"}}),
+        (("all-down", "a.b.example.org"), {"missing_names": {'discover."example.org"'}}),
+        (("all-down", "a.example.org@in"), {"missing_names": {'discover."example.org@in"'}}),
+        (("site-down", "fra"), {"missing_names": {"www"}}),
+        (("zone-error", "example.net"), {"missing_names": {"www.example.net"}}),
     ],
 )
 def test_alert_is_not_known_to_be_gone_while_its_source_is_missing(key, missing_data) -> None:

@@ -13,7 +13,7 @@ from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
-from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
@@ -232,6 +232,28 @@ def test_unknown_health_does_not_resolve_an_outage(ending):
     notifier.sim.vote_all("up")
     assert f"resolved outage ({WWW})" not in notifier.collect_incidents(RESOLVE_S - 1)
     assert f"resolved outage ({WWW})" in notifier.collect_incidents(10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("new_file", "old_file"),
+    [({"has_replicas": True}, {"has_replicas": True}), ({"digest": "new"}, {"digest": "old"})],
+    ids=["Lease", "Raft"],
+)
+def test_leader_that_lacks_a_name_keeps_its_outage_open_until_it_is_released(new_file, old_file):
+    api_lb = make_balancer(API, B)
+    follower = ControllerSim(settings(api_lb, **old_file)).start(with_lease=False)
+    notifier = NotifyingController(make_balancer(WWW, A), api_lb, **new_file)
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
+    follower.records, follower.state = notifier.sim.records, notifier.sim.state
+    follower.feed(StateLoaded(follower.state, 0.0))
+    follower.vote_all("up")
+    follower.feed(LeaseChanged(follower.make_lease(term=2)))
+    notifier.sim, notifier.log = follower, IncidentLog(notifier.log.incidents, follower.now)
+    assert f"resolved outage ({WWW})" not in notifier.collect_incidents(STARTUP_GRACE_S + 10)
+    assert follower.command("release", WWW).ok
+    assert f"resolved outage ({WWW})" in notifier.collect_incidents(RESOLVE_S + 10)
 
 
 def test_unknown_health_of_another_name_pages_during_an_outage():

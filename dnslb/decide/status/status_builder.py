@@ -43,7 +43,7 @@ from dnslb.decide.status.zone_view import build_zone_view
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.model.balancers.discovered_names import template_name
+from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
@@ -210,6 +210,7 @@ class StatusBuilder:
             name_tables=settings.name_tables,
             unreadable_sources=self._store.undeclared.source_gaps.unreadable,
             active_config=None if digests is None else ConfigView(digests.digest, digests.prints),
+            missing_names=frozenset(self._active_config.missing_names),
             old_ttls=dict(self._store.decisions.metadata.old_ttls),
             withdrawn_by_rrset=dict(self._store.decisions.metadata.withdrawn),
             released_addresses=self._store.decisions.metadata.released,
@@ -377,8 +378,7 @@ class StatusBuilder:
     def _unconfigured_name_alerts(self) -> list[StatusAlert]:
         """Return the alerts for owned or active names that this leader's configuration lacks."""
         missing = self._active_config.missing_names
-        suffixes = tuple(template_name(key)[1:] for key in missing if key != template_name(key))
-        names = (n for n in self._released_names if n not in missing and not n.endswith(suffixes))
+        names = (n for n in self._released_names if not (missing and is_covered(n, missing)))
         deletion_states = self._store.undeclared.states
         alerts = released_name_alerts(names, self._store.operator, self._zones, deletion_states)
         if missing:

@@ -114,6 +114,13 @@ def template_name(key: str) -> str:
     return key.replace('discover."', "*.").removesuffix('"')
 
 
+def is_covered(name: str, keys: Container[str]) -> bool:
+    """Return whether ``keys`` has a load balancer's name, or the `table_key` of a parent domain."""
+    labels = name.split(".")
+    domains = (".".join(labels[start:]) for start in range(1, len(labels)))
+    return name in keys or any(f'discover."{domain}"' in keys for domain in domains)
+
+
 def table_of(name: str, tables: Iterable[NameTable]) -> NameTable | None:
     """Return the table with the longest domain that ``name`` is below, if there is one."""
     return lookup_by_zone(plain_name(name).partition(".")[2], {t.domain: t for t in tables})

@@ -564,6 +564,8 @@ class Status:
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
     active_config: ConfigView | None = field(default=None, repr=False)
     """The active configuration, if this instance leads with a different one."""
+    missing_names: frozenset[str] = frozenset()
+    """On the leader, the active names and ``[discover]`` tables that its configuration lacks."""
     withdrawn_by_rrset: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
     """`OwnedRRset.withdrawn` for each RRset that has it."""
     released_addresses: Iterable[tuple[str, str, int, float]] = ()
