@@ -167,9 +167,9 @@ class Coordinator:
         """Send a control API read to every other member, and return each member's own response."""
         return MemberResponses({}, {})
 
-    async def members_with_receiver(self) -> list[str]:
-        """Return the other members that are known to have a receiver for notifications."""
-        return []
+    async def query_receivers(self) -> dict[str, bool | None]:
+        """Return whether each other member has a [notify] receiver; None if it does not respond."""
+        return {}
 
     async def take_backup(self) -> Backup:
         """Return a backup of the stored state that can be restored elsewhere.

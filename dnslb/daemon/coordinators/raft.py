@@ -233,9 +233,10 @@ class RaftCoordinator(Coordinator):
             return await super().query_members(path, parameters)
         return await self._election.forwarder.query_members(path, parameters)
 
-    async def members_with_receiver(self) -> list[str]:
+    async def query_receivers(self) -> dict[str, bool | None]:
         responses = await self.query_members(RECEIVER_PATH, {})
-        return [member for member, answer in responses.answers.items() if answer == _HAS_RECEIVER]
+        known = {member: answer == _HAS_RECEIVER for member, answer in responses.answers.items()}
+        return {**dict.fromkeys(responses.errors), **known}
 
     async def take_backup(self) -> Backup:
         return await self._election.take_backup()

@@ -2,6 +2,9 @@
 
 A follower does neither, so without this test a missing script or an outdated key would show only
 after the leader has failed. The other members poll the warning, and the leader sends it.
+
+Becoming the leader proves nothing: a key may be able to write the marker but not the names. So a
+leader keeps testing each provider whose last test failed.
 """
 
 from __future__ import annotations
@@ -46,6 +49,8 @@ class LeaderReadinessMonitor:
         self._access_tests: dict[str, ProviderAccessTest] = {}
         # The errors of each provider's latest consecutive failed rounds.
         self._errors: dict[str, list[str]] = {}
+        # The other members that had a receiver when they last responded.
+        self._peers_with_receiver: set[str] = set()
 
     def reconfigure(self, config: Config) -> None:
         """Start all tests again, with a reloaded configuration."""
@@ -67,12 +72,20 @@ class LeaderReadinessMonitor:
         problems = await trio.to_thread.run_sync(self._unmet_requirements, abandon_on_cancel=True)
         notify = self._config.notify
         has_receiver = notify is not None and notify.sends_alerts
-        if not has_receiver and (peers := await self._coordinator.members_with_receiver()):
+        if not has_receiver and (peers := await self._update_peers_with_receiver()):
             problems.append(f"send notifications: unlike {min(peers)}, it has no [notify] receiver")
-        if not self._context.is_leader():
-            failures = (e for e in self._errors.values() if len(e) >= FAILED_ROUNDS_MIN)
-            problems += (f"update DNS: {errors[-1]}" for errors in failures)
+        failures = (e for e in self._errors.values() if len(e) >= FAILED_ROUNDS_MIN)
+        problems += (f"update DNS: {errors[-1]}" for errors in failures)
         return problems
+
+    async def _update_peers_with_receiver(self) -> set[str]:
+        responses = await self._coordinator.query_receivers()
+        self._peers_with_receiver = {
+            peer
+            for peer, has_receiver in responses.items()
+            if has_receiver or (has_receiver is None and peer in self._peers_with_receiver)
+        }
+        return self._peers_with_receiver
 
     def _unmet_requirements(self) -> list[str]:
         return [
@@ -83,13 +96,16 @@ class LeaderReadinessMonitor:
         ]
 
     async def _test_providers(self) -> None:
-        """Test each provider that is due, unless this member leads and so uses them anyway."""
+        """Test each provider that is due; on the leader, only those whose last test failed."""
         settings = self._context.settings()
+        is_leader = self._context.is_leader()
         names_by_provider: dict[str, set[str]] = {}
-        for name in () if self._context.is_leader() else settings.names_with_templates:
+        for name in () if is_leader and not self._errors else settings.names_with_templates:
             names_by_provider.setdefault(settings.provider_of(name).name, set()).add(name)
         self._errors = {p: e for p, e in self._errors.items() if p in names_by_provider}
         for provider, names in names_by_provider.items():
+            if is_leader and provider not in self._errors:
+                continue
             bundle = self._context.bundles_by_provider.get(provider)
             access_test = self._access_tests.setdefault(provider, ProviderAccessTest())
             if bundle is None or not access_test.is_due:

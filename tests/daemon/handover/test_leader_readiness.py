@@ -56,7 +56,7 @@ class Member:
         self.write_delay_s = 0.0
         self.permission_tests: list[tuple[str, list[str]]] = []
         self.is_leader = False
-        self.peers_with_receiver: list[str] = []
+        self.has_receiver_by_peer: dict[str, bool | None] = {}
         self.shown_alerts: list[StatusAlert] = []
         self.bundles = {"": ProviderBundle(self, raw_provider=self, is_watched=True)}
         self.config = self._load("")
@@ -108,8 +108,8 @@ class Member:
             raise ProviderRefusal(self.write_error)
         return "allowed"
 
-    async def members_with_receiver(self) -> list[str]:
-        return self.peers_with_receiver
+    async def query_receivers(self) -> dict[str, bool | None]:
+        return self.has_receiver_by_peer
 
     def put(self, severity: str, kind: Kind, subject: str, sentence: str, next_step: str) -> None:
         assert (severity, kind, subject) == ("warning", Kind.MEMBER_UNREADY, "m2")
@@ -149,7 +149,7 @@ async def test_missing_receiver_warns_only_if_another_member_has_one(
     member: Member, autojump_clock: MockClock
 ) -> None:
     async with member.running():
-        member.peers_with_receiver = ["m1"]
+        member.has_receiver_by_peer = {"m1": True}
         await trio.sleep(CHECK_INTERVAL_S)
         assert "unlike m1, it has no [notify] receiver" in member.warning
         await member.reload('[notify]\nwebhook = "http://127.0.0.1/"')
@@ -351,3 +351,34 @@ async def test_hosted_service_is_read_rarely(member: Member, autojump_clock: Moc
         await trio.sleep(2 * METERED_READ_INTERVAL_S)
         assert member.read_count == 2
         assert "wrong password" in member.warning
+
+
+async def test_warning_stays_on_a_new_leader_until_a_test_passes(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        member.write_error = "no grant"
+        await trio.sleep(2 * CHECK_INTERVAL_S)
+        member.is_leader = True
+        await trio.sleep(10 * CHECK_INTERVAL_S)
+        assert member.warning.endswith("cannot update DNS: no grant")
+        member.write_error = ""
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
+        read_count = member.read_count
+        await trio.sleep(2 * PERMISSION_TEST_INTERVAL_S)
+        assert member.read_count == read_count
+
+
+@pytest.mark.parametrize("later_peers", [{"m1": False}, {}], ids=["no receiver", "removed"])
+async def test_missing_receiver_still_warns_while_the_other_member_does_not_respond(
+    later_peers: dict[str, bool], member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        for has_receiver in (True, None):
+            member.has_receiver_by_peer = {"m1": has_receiver, "m0": None}
+            await trio.sleep(2 * CHECK_INTERVAL_S)
+            assert "unlike m1, it has no [notify] receiver" in member.warning
+        member.has_receiver_by_peer = {**later_peers, "m0": None}
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
