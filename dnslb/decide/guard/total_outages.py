@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from dnslb.model.current_time import Now
+from dnslb.model.state.stored_failures import StoredTimer
 from dnslb.model.state.stored_state import LbAddress
 
 REPUBLISH_WINDOW_S = 600.0
@@ -41,6 +42,16 @@ class LbFailureState:
     """
 
 
+@dataclass(slots=True)
+class _Recovery:
+    """What this process knows about the end of a load balancer's latest total outage."""
+
+    all_down_mono: float = -math.inf
+    """When it last found all addresses down."""
+    began_mono: float = math.inf
+    """When the first address recovered after that."""
+
+
 class OutageTracker:
     """Tracks the addresses withdrawn as unhealthy, and the load balancers that are entirely down.
 
@@ -51,6 +62,8 @@ class OutageTracker:
 
     def __init__(self) -> None:
         self._failures_by_lb: dict[str, LbFailureState] = {}
+        # An entry outlasts its outage, which `restore` brings back if the end was not stored.
+        self._recoveries_by_lb: dict[str, _Recovery] = {}
         # The addresses of each load balancer that need manual failback.
         self._failback_addrs_by_lb: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
@@ -91,10 +104,38 @@ class OutageTracker:
     def begin_total_outage(self, lb: str, now_mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
         failures = self._failures_by_lb.setdefault(lb, LbFailureState())
+        self._recoveries_by_lb[lb] = _Recovery(all_down_mono=now_mono)
         if failures.outage_mono is None:
             failures.outage_mono = now_mono
             self.version += 1
         return failures.outage_mono
+
+    def has_total_outage(self, lb: str) -> bool:
+        """Return whether a load balancer is in a total outage, or in the grace period after it."""
+        failures = self._failures_by_lb.get(lb)
+        return failures is not None and failures.outage_mono is not None
+
+    def begin_recovery(self, lb: str, stored: StoredTimer | None, now: Now) -> float:
+        """Record that an address is healthy after a total outage, and return since when one is.
+
+        ``stored`` is the load balancer's row in `Facts.recoveries`.
+        """
+        recovery = self._recoveries_by_lb.setdefault(lb, _Recovery())
+        recovery.began_mono = min(recovery.began_mono, now.mono)
+        if stored is not None and self.is_current_recovery(lb, stored, now):
+            recovery.began_mono = min(recovery.began_mono, stored.start_mono(now))
+        return recovery.began_mono
+
+    def recovery_mono(self, lb: str) -> float:
+        """Return when the current total outage had its first recovery; infinite without one."""
+        recovery = self._recoveries_by_lb.get(lb)
+        return recovery.began_mono if recovery and self.has_total_outage(lb) else math.inf
+
+    def is_current_recovery(self, lb: str, stored: StoredTimer, now: Now) -> bool:
+        """Return whether a stored recovery belongs to the current outage, and had no relapse."""
+        recovery = self._recoveries_by_lb.get(lb)
+        has_relapsed = recovery is not None and stored.began_before(recovery.all_down_mono, now)
+        return self.has_total_outage(lb) and not (has_relapsed or stored.is_expired(now))
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
@@ -124,7 +165,7 @@ class OutageTracker:
 
     def retain_only(self, lbs: Collection[str]) -> None:
         """Forget all load balancers except those in ``lbs``."""
-        for by_lb in (self._failures_by_lb, self._failback_addrs_by_lb):
+        for by_lb in (self._failures_by_lb, self._recoveries_by_lb, self._failback_addrs_by_lb):
             for lb in by_lb.keys() - lbs:
                 del by_lb[lb]
 
@@ -181,3 +222,5 @@ class OutageTracker:
                 failures.outage_mono = failed_mono
             else:
                 failures.addresses[address] = failed_mono
+        recoveries = self._recoveries_by_lb.items()
+        self._recoveries_by_lb = {lb: r for lb, r in recoveries if self.has_total_outage(lb)}

@@ -64,7 +64,7 @@ class Balancer:
         self.health = BalancerHealth(lb, monitor_indexes)
         self.overrides = OverrideHistory()
         self._replacements = Replacements(lb)
-        self.outage_recovery = RecoveryTracker()
+        self._outage_recovery = RecoveryTracker()
         self._failback = Failback()
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
@@ -229,7 +229,7 @@ class Balancer:
     def _update_history(self, context: EvaluationContext) -> AddressHistory:
         """Track replacements and total outages, and return what they mean for the selection."""
         history = self._replacements.update(self.health, context)
-        recovery = self.outage_recovery
+        recovery = self._outage_recovery
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:

@@ -297,6 +297,7 @@ class BalancerSet:
             now=now,
             started_mono=self._started_mono,
             is_new_name=self._is_new_name(name, dns_addrs or ()),
+            stored_recovery=self._store.facts.recoveries.get(name),
         )
 
     def _is_new_name(self, name: str, dns_addrs: Iterable[str]) -> bool:

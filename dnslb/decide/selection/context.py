@@ -11,6 +11,7 @@ from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState
+from dnslb.model.state.stored_failures import StoredTimer
 
 
 @dataclass(slots=True)
@@ -38,6 +39,8 @@ class EvaluationContext:
 
     Passing checks do not count while DNS cannot serve the name, or its zone has not been read.
     """
+    stored_recovery: StoredTimer | None = None
+    """The name's row in `Facts.recoveries`."""
     due_mono: float = math.inf
     recently_removed: tuple[str, ...] = ()
     """`LoadBalancerView.recently_removed`."""

@@ -29,11 +29,11 @@ class RecoveryTracker:
     def __init__(self) -> None:
         self.grace_ips = NO_ADDRESSES
         """The addresses that were published or desired when the grace period began."""
-        self.grace_until_mono: float | None = None
+        self._is_in_grace = False
 
     def on_all_down(self, name: str, context: EvaluationContext) -> dict[str, float]:
         """Begin or continue a total outage, and return `AddressHistory.withdrawn_s`."""
-        self.grace_until_mono = None
+        self._is_in_grace = False
         began_mono = context.outages.begin_total_outage(name, context.now.mono)
         mono_by_addr = failures.addresses if (failures := context.outages.failures_of(name)) else {}
         return {address: max(0.0, began_mono - mono) for address, mono in mono_by_addr.items()}
@@ -50,20 +50,19 @@ class RecoveryTracker:
         ``desired_addresses`` has the addresses that the previous evaluation selected.
         """
         context.outages.record_recovered(lb.name, healthy_addresses)
-        failures = context.outages.failures_of(lb.name)
-        now_mono = context.now.mono
-        if failures is not None and failures.outage_mono is not None:
-            if self.grace_until_mono is None:
+        if context.outages.has_total_outage(lb.name):
+            if not self._is_in_grace:
                 self.grace_ips = frozenset(desired_addresses).union(context.dns_addrs or ())
-                self.grace_until_mono = now_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
-            if now_mono < self.grace_until_mono and not 0 < lb.policy.enough <= len(
-                healthy_addresses
-            ):
-                context.schedule_evaluation(self.grace_until_mono)
+                self._is_in_grace = True
+            now = context.now
+            began_mono = context.outages.begin_recovery(lb.name, context.stored_recovery, now)
+            until_mono = began_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
+            if now.mono < until_mono and not 0 < lb.policy.enough <= len(healthy_addresses):
+                context.schedule_evaluation(until_mono)
                 return
             context.outages.end_total_outage(lb.name)
         self.grace_ips = NO_ADDRESSES
-        self.grace_until_mono = None
+        self._is_in_grace = False
 
 
 class Failback:

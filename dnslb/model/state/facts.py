@@ -67,6 +67,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The single instances that have handed their overrides to this cluster, by handover id."""
     reservations: Mapping[str, Reservation] = {}
     """The recently undeclared names, which no other namespace may have yet."""
+    recoveries: Mapping[str, StoredTimer] = {}
+    """By name, the time since the first recovery from a total outage, during its grace period."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

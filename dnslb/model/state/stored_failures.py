@@ -10,6 +10,8 @@ FAILURE_EXPIRY_S = 600.0
 """How long a failure is remembered while nothing checks its address."""
 STORE_INTERVAL_S = 2.0
 """How long a failure lasts before it is stored, and the usual time between two commits."""
+_SIMULTANEOUS_S = 1.0
+"""Two members may see the same vote this far apart, so closer times prove no order."""
 
 
 def failure_key(name: str, address: str) -> str:
@@ -38,6 +40,10 @@ class StoredTimer:
     def start_mono(self, now: Now) -> float:
         """Return when the condition began, on this process's monotonic clock."""
         return now.mono - self.elapsed_s(now) - self.age_s
+
+    def began_before(self, event_mono: float, now: Now) -> bool:
+        """Return whether the condition clearly began before an event that this process saw."""
+        return self.start_mono(now) + _SIMULTANEOUS_S < event_mono
 
     def remaining_s(self, now: Now) -> float:
         """Return the seconds until the row expires. One from far in the future has expired."""

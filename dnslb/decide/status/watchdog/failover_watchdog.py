@@ -645,13 +645,12 @@ class FailoverWatchdog:
         lb = balancer.lb
         end_times = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
         ready_mono = max(healthy_mono, min(end_times))
-        outage = self._store.decisions.guard.outages.failures_of(lb.name)
-        if outage is None or outage.outage_mono is None:
+        outages = self._store.decisions.guard.outages
+        if not outages.has_total_outage(lb.name):
             return ready_mono
-        latest_mono = ready_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
         # The grace period may have begun before the watchdog had a failure to time.
-        until_mono = balancer.outage_recovery.grace_until_mono
-        return latest_mono if until_mono is None else max(ready_mono, min(until_mono, latest_mono))
+        began_mono = min(ready_mono, outages.recovery_mono(lb.name))
+        return max(ready_mono, began_mono + lb.policy.up_after_s + RECOVERY_GRACE_S)
 
 
 def _start(started_mono: float | None, now_mono: float) -> float:

@@ -35,7 +35,7 @@ ROWS_MAX = 250
 """Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
 _LAG_ITEMS_MAX = 4
 """The most name servers, and the most addresses, in one `StoredLag`."""
-_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets")
+_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets", "recoveries")
 _REFRESH_S = FAILURE_EXPIRY_S / 2
 _RETRY_DELAY_S = 8.0
 _COMPARE_INTERVAL_S = 0.2
@@ -148,7 +148,19 @@ class FailureRecorder:
             unknown_names=dict(islice(unknown_rows, ROWS_MAX)),
             disputes=dict(islice(dispute_rows, ROWS_MAX)),
             lagging_rrsets=lags,
+            recoveries=dict(islice(self._recovery_rows(watchdog, now), ROWS_MAX)),
         )
+
+    def _recovery_rows(
+        self, watchdog: FailoverWatchdog, now: Now
+    ) -> Iterator[tuple[str, StoredTimer]]:
+        """Yield the rows of the grace periods that keep a failed address in DNS."""
+        outages = self._store.decisions.guard.outages
+        stored_rows = self._store.facts.recoveries.items()
+        old_rows = {n: row for n, row in stored_rows if outages.is_current_recovery(n, row, now)}
+        starts = ((name, outages.recovery_mono(name)) for name in watchdog.published_failures)
+        since_by_name = {name: mono for name, mono in starts if mono < math.inf}
+        return self._timer_rows(old_rows, since_by_name, lambda _: True, STORE_INTERVAL_S, now)
 
     def _lag_rows(self, timers: Mapping[str, StoredTimer]) -> Iterator[tuple[str, StoredLag]]:
         """Add the name servers' last responses to the timers of the lagging RRsets."""
