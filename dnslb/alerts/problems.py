@@ -54,7 +54,7 @@ class Problem(NamedTuple):
     is_blocking: bool = False
     """Whether it keeps a failed address in DNS, even if no alert reports that address yet."""
     addresses: frozenset[str] = frozenset()
-    """For an alert about a load balancer, its failed addresses."""
+    """For an alert about a load balancer, its failed addresses, or those that may be down."""
     failed_wall: float = -math.inf
     """For an alert about a load balancer, the time of the latest failure that clients can see."""
     name: str = ""
@@ -133,6 +133,12 @@ def _suspect_addresses(status: Status) -> frozenset[str]:
         for endpoint in view.endpoints
         if endpoint.verdict.downs and (endpoint.published or view.published is None)
     )
+
+
+def _possibly_down_addresses(view: LoadBalancerView) -> frozenset[str]:
+    """Return the addresses that have a down vote, but no majority."""
+    endpoints = (e for e in view.endpoints if e.verdict.state == "unknown" and e.verdict.downs)
+    return frozenset(endpoint_view.endpoint.address for endpoint_view in endpoints)
 
 
 def _all_alerts(status: Status) -> dict[Key, StatusAlert]:
@@ -230,6 +236,8 @@ class _ProblemBuilder:
                 addresses=failed.union(address.address for address in view.down_addresses),
                 failed_wall=max((view.down_since[a] for a in served), default=-math.inf),
             )
+            if alert.kind == Kind.POSSIBLY_DOWN:
+                problem = problem._replace(addresses=_possibly_down_addresses(view))
             if alert.kind == Kind.FAILOVER_BLOCKED and view.state == "unknown" and not view.living:
                 problem = problem._replace(continues=(Kind.ALL_DOWN, alert.subject))
         is_harmful &= alert.severity == "critical"

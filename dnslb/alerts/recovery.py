@@ -102,7 +102,8 @@ def may_still_be_true(
 ) -> bool:
     """Return whether an absent alert only lacks data, or has been replaced by a worse one.
 
-    ``addresses`` are the ones that had failed when it last fired, as far as that is known.
+    ``addresses`` are the ones that had failed when it last fired; empty if they are not known,
+    as after a restart.
     ``is_consequence`` is whether its incident is about something else, such as a provider.
     """
     kind, subject = key
@@ -177,6 +178,9 @@ def _is_health_unknown(
         return view.state == "unknown"
     if kind == Kind.ALL_DOWN or view.living == view.total:
         return False
+    # A blocked failover without addresses was about a name of unknown health, which has ended.
+    if not addresses and kind != Kind.FAILOVER_BLOCKED:
+        addresses = frozenset(e.endpoint.address for e in view.endpoints)
     if entry_of(kind).stops_failover:  # An address that has left DNS needs no failover.
         addresses = addresses.intersection(addresses if view.published is None else view.published)
     # Only the leader reports a blocked failover while it leads.

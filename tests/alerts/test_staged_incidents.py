@@ -302,6 +302,42 @@ def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
     assert message.replace("firing", "resolved") in notifier.collect_incidents(RESOLVE_S + 10)
 
 
+@pytest.mark.slow
+def test_unknown_health_after_a_restart_does_not_resolve_a_warning():
+    notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=2)
+    sim = notifier.sim
+    sim.vote_all({A: "down"})
+    (message,) = notifier.collect_incidents(65)
+    notifier.sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
+    notifier.sim.start().vote_all({A: "unknown", B: "up"})
+    notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
+    resolution = message.replace("firing", "resolved")
+    assert resolution not in notifier.collect_incidents(STARTUP_GRACE_S + 10)
+    notifier.sim.vote_all("up")
+    assert resolution in notifier.collect_incidents(RESOLVE_S + 10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other_vote", ["up", "down", "unknown"])
+def test_possible_failure_resolves_only_with_a_majority_on_its_address(other_vote):
+    notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
+    sim = notifier.sim
+    sim.vote_all({IP_C: other_vote})
+    for agent, vote in (("a3", "unknown"), ("a1", "down")):
+        sim.vote(agent, {A: vote})
+    assert notifier.collect_incidents(130) == [f"firing endpoint may be down ({WWW})"]
+    sim.vote("a1", {A: "unknown"})
+    assert notifier.collect_incidents(RESOLVE_S + 10) == []
+    sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved endpoint may be down ({WWW})"]
+
+
+def test_page_about_unknown_health_has_ended_once_an_address_is_up():
+    sim = NotifyingController(make_balancer(WWW, A, B)).sim
+    sim.vote_all({A: "unknown"})
+    assert not may_still_be_true(sim.status, ("failover-blocked", WWW), frozenset())
+
+
 def test_site_whose_recovered_address_is_drained_is_known_not_to_be_down():
     sim = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B)).sim
     assert sim.command("drain", A).ok
