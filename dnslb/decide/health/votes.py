@@ -204,9 +204,9 @@ class AgentTracker:
             for name in settings.agents
         }
         self._age_s_max = settings.report_max_age_s
-        if settings.monitors != self._monitors:
-            for agent in self.by_name.values():
-                agent.held_masks = {}
+        for agent in self.by_name.values():
+            masks = agent.held_masks if has_anchors else {}
+            agent.held_masks = _remap_masks(masks, self._monitors, settings.monitors)
         self._monitors = settings.monitors
         anchors = settings.anchors
         self._anchor_indexes = tuple(self._monitors.index_of[anchor] for anchor in anchors)
@@ -460,6 +460,23 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
     report_index = report.monitors.index_of
     indexes = (report_index.get(monitor) for monitor in monitors.monitors)
     return bytes(UNKNOWN if index is None else report.votes[index] for index in indexes)
+
+
+def _remap_masks(
+    masks: dict[float, int], old_monitors: MonitorList, monitors: MonitorList
+) -> dict[float, int]:
+    """Return `AgentState.held_masks` in the order of ``monitors``, without the removed ones."""
+    if not masks or old_monitors == monitors:
+        return masks
+    new_masks = {}
+    for deadline, mask in masks.items():
+        flags = bytearray(len(monitors))
+        for match in _NONZERO_BYTE_RE.finditer(mask.to_bytes(len(old_monitors))):
+            if (index := monitors.index_of.get(old_monitors.monitors[match.start()])) is not None:
+                flags[index] = 1
+        if new_mask := int.from_bytes(flags):
+            new_masks[deadline] = new_mask
+    return new_masks
 
 
 _IS_UP = bytes(vote == UP for vote in range(256))

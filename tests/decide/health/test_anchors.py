@@ -221,3 +221,30 @@ def test_an_agent_that_starts_without_a_network_has_no_vote() -> None:
     sim = ControllerSim(anchored_settings(*ANCHOR_IPS)).start()
     sim.vote_all(dict.fromkeys(ENDPOINT_IPS, "down"))
     assert not any(agent.fresh for agent in sim.status.agents)
+
+
+def reload_with_another_name(sim: ControllerSim, address: str) -> None:
+    other_lb = make_balancer("a.example.org", address)
+    lbs = (other_lb, *sim.settings.loadbalancers)
+    sim.feed(SettingsChanged(settings(*lbs, anchors=sim.settings.anchors)))
+
+
+@pytest.mark.parametrize("new_address", ["192.0.1.9", "192.0.3.9"])
+def test_reload_neither_ends_nor_renews_the_wait_for_the_anchors(sim, new_address: str) -> None:
+    """Rule 4.2 of `safety.md`."""
+    (anchor, _) = sim.settings.anchors
+    for agent in ("a1", "a2"):
+        sim.vote(agent, {ENDPOINT_IPS[0]: "down"})
+    sim.wait(1)
+    reload_with_another_name(sim, new_address)
+    sim.wait(anchor.interval_s + anchor.fall * anchor.timeout_s - 0.1)
+    assert sim.dns("www.example.org") == ENDPOINT_IPS
+    sim.wait(0.2)
+    assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
+
+
+def test_removing_the_anchors_ends_the_wait_for_them(sim) -> None:
+    for agent in ("a1", "a2"):
+        sim.vote(agent, {ENDPOINT_IPS[0]: "down"})
+    sim.feed(SettingsChanged(anchored_settings()))
+    assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
