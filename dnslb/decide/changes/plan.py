@@ -151,10 +151,8 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
     for key in synced_keys:
         if is_visible and key not in busy_keys:
             _record_in_sync(draft, balancer, key)
-    for diff in diffs:
+    if diffs:
         draft.plan.unsynced_names.add(name)
-        if diff.key not in busy_keys:
-            write_ahead.guard.note_published(name, frozenset(diff.before).intersection(diff.wanted))
     return diffs
 
 
@@ -204,7 +202,6 @@ def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None
         write_ahead.set_absent(key)
     else:
         write_ahead.guard.outages.allow_failback(key.name, rrset.values)
-        write_ahead.guard.note_published(key.name, rrset.values)
         write_ahead.set_owned(key, owned_from_existing(draft.zone.name, rrset, owned_rrset))
 
 

@@ -25,7 +25,7 @@ from functools import partial
 from dnslb.decide.changes.held_changes import held_for_withdrawal_limit, withdrawal_id
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft
-from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
+from dnslb.decide.guard.withdrawal_guard import HoldEpisode, StayingAddresses, Withdrawal
 from dnslb.decide.selection.site_failures import SiteOutageDetector
 from dnslb.decide.state.write_ahead import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
@@ -159,6 +159,7 @@ def apply_guard(
     drafts: Collection[ZoneDraft],
     other_withdrawals: Iterable[Withdrawal],
     zones: Mapping[str, ZoneState],
+    staying_addresses: StayingAddresses,
     inputs: PlanningInputs,
 ) -> Generator[None, None, KeptAddresses]:
     """Apply the withdrawal limit to the drafts, and return the addresses that exceed it.
@@ -175,6 +176,7 @@ def apply_guard(
     now = inputs.now
     published_counts: Counter[str] = Counter()
     if not _are_all_withdrawals_decided(withdrawals, inputs):
+        yield from guard.find_restored(staying_addresses)
         if inputs.settings.name_tables and settings.max_withdraw_total > 0:
             guard.exclude_from_total(partial(_is_declared_move, inputs))
         if inputs.settings.site_address_counts:

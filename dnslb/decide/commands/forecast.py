@@ -225,7 +225,9 @@ class Forecaster:
                 entries = (self._copies_by_name.get(n) for n in zone_names if n in zone.names_read)
                 balancers = [entry.balancer for entry in entries if entry is not None]
                 drafts.append(run_to_completion(planner.build_draft(zone, balancers, inputs)))
-        excess = run_to_completion(apply_guard(drafts, (), self._parts.zones.by_name, inputs))
+        zones = self._parts.zones.by_name
+        staying_addresses = self._parts.writer.staying_addresses
+        excess = run_to_completion(apply_guard(drafts, (), zones, staying_addresses, inputs))
         return {d.zone.name: run_to_completion(planner.finish(d, excess)) for d in drafts}
 
     def _planning_inputs(self) -> PlanningInputs:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from typing import NamedTuple
 
 from dnslb.decide.guard.total_outages import OutageTracker
@@ -29,6 +30,8 @@ _OTHER_BALANCERS_KEY = ""
 """In the stored state, the address counts of all load balancers without a withdrawal are added up
 under this placeholder name.
 """
+StayingAddresses = Callable[[str], Iterable[str]]
+"""Returns a load balancer's addresses that are certainly in DNS, and are not about to leave."""
 
 
 class Withdrawal(NamedTuple):
@@ -115,7 +118,7 @@ class _LimitWindow:
     """
     withdrawn_total: int = 0
     republished_ips: set[LbAddress] = field(default_factory=set)
-    """The withdrawn addresses that are in DNS again."""
+    """The withdrawn addresses that were in DNS again at the last `find_restored`."""
 
     def __post_init__(self) -> None:
         self.published_counts = _merge_across_providers(self.base_counts)
@@ -179,19 +182,14 @@ class _LimitWindow:
             self.counts_by_name = _merge_across_providers(self.shared_counts_by_lb)
             self.withdrawn_total = self.counts_by_name.total()
 
-    def uncount_republished(self) -> bool:
-        """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
-
-        Returns whether there were any. This is called only when the limit is reached, because doing
-        it on every recovery would need a state commit each time.
-        """
-        if not self.republished_ips:
-            return False
-        self.withdrawn_ips -= self.republished_ips
-        self.counts_by_lb.subtract(lb for lb, _ in self.republished_ips)
-        self.unshare(self.republished_ips)
-        self.republished_ips.clear()
-        return True
+    def uncount(self, lb_addresses: Iterable[LbAddress]) -> bool:
+        """Stop counting addresses against any limit, and return whether any of them counted."""
+        if counted_ips := self.withdrawn_ips.intersection(lb_addresses):
+            self.withdrawn_ips -= counted_ips
+            self.republished_ips -= counted_ips
+            self.counts_by_lb.subtract(lb for lb, _ in counted_ips)
+            self.unshare(counted_ips)
+        return bool(counted_ips)
 
 
 class WithdrawalLimit(NamedTuple):
@@ -281,6 +279,7 @@ class WithdrawalGuard:
         requests = sorted(withdrawals, key=lambda w: (not w.keeps_healthy_endpoint, w.key))
         yield
         if window := self._window:
+            self._uncount_exempt(window, requests)
             for lb, count in (*((w.lb, w.published_count) for w in requests), *lb_counts.items()):
                 window.include_published(lb, count)
                 yield
@@ -302,7 +301,7 @@ class WithdrawalGuard:
             return True
         if (window := self._current_window(settings, now)) is None:
             return False
-        return lb_addrs <= window.withdrawn_ips and lb_addrs.isdisjoint(window.republished_ips)
+        return lb_addrs <= window.withdrawn_ips
 
     def _current_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
         """Return the current window, or None if there is none or it has expired."""
@@ -316,13 +315,28 @@ class WithdrawalGuard:
             request.exempt, episode.still_held(request) if episode else ()
         )
 
-    def note_published(self, lb: str, addresses: Iterable[str]) -> None:
-        """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
-        against the limit.
+    def find_restored(self, staying_addresses: StayingAddresses) -> Iterator[None]:
+        """Find the window's addresses that are in DNS again. Call this before `apply_limits`.
+
+        They stop counting only once a limit is reached. Until then, those that a total outage has
+        republished still count as losses of their site.
         """
-        if (window := self._window) and window.counts_by_lb.get(lb):
-            lb_addresses = {(lb, address) for address in addresses}
-            window.republished_ips |= lb_addresses & window.withdrawn_ips
+        if (window := self._window) is None:
+            return
+        window.republished_ips = set()
+        for lb in list(+window.counts_by_lb):
+            lb_addresses = ((lb, address) for address in staying_addresses(lb))
+            window.republished_ips |= window.withdrawn_ips.intersection(lb_addresses)
+            yield
+
+    def _uncount_exempt(self, window: _LimitWindow, withdrawals: Iterable[Withdrawal]) -> None:
+        """Stop counting restored addresses that now leave exempt, as for a drain.
+
+        An address that has not recovered keeps counting: manual failback makes it exempt as soon as
+        its withdrawal is admitted.
+        """
+        exempt_ips = ((w.lb, address) for w in withdrawals for address in w.addresses & w.exempt)
+        window.uncount(filterfalse(self.outages.was_withdrawn_for_failure, exempt_ips))
 
     def failed_in_window(self, settings: GuardSettings, now: Now) -> dict[LbAddress, str | None]:
         """Return the addresses withdrawn for failing in this window that have not recovered.
@@ -435,7 +449,7 @@ class WithdrawalGuard:
                 return True
             return window.total_with_one_more(lb) <= share_of(total_share, window.base_total)
 
-        if not has_budget() and not (window.uncount_republished() and has_budget()):
+        if not has_budget() and not (window.uncount(window.republished_ips) and has_budget()):
             return False
         window.base_counts.setdefault(lb, base_count)
         self._version += window.count_withdrawal(lb_address, is_shared=is_shared)

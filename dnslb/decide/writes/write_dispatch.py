@@ -178,7 +178,9 @@ class WriteDispatcher:
         for zone, balancers in self.queue.pop_batch():
             drafts.append((yield from self.planner.build_draft(zone, balancers, inputs)))
         drafts, withdrawals = self.queue.select_for_guard(drafts)
-        kept_ips_by_key = yield from apply_guard(drafts, withdrawals, self._zones.by_name, inputs)
+        kept_ips_by_key = yield from apply_guard(
+            drafts, withdrawals, self._zones.by_name, self.staying_addresses, inputs
+        )
         zone_plans: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
             zone = draft.zone
@@ -201,6 +203,15 @@ class WriteDispatcher:
             yield
         actions += self._propose_decisions(now)
         return actions + (yield from self._send_durable_plans(context, lease))
+
+    def staying_addresses(self, name: str) -> set[str]:
+        """Return a name's addresses that are certainly in DNS, and are not about to leave.
+
+        The stored records show this even for a zone that a new leader has not read yet.
+        """
+        addresses = set(self._store.certain_addresses(name))
+        balancer = self._balancers.by_name.get(name)
+        return addresses.intersection(balancer.choice.addresses) if balancer else addresses
 
     def _queue_changed_zones(
         self, evaluated_names: Iterable[str], context: PassContext
