@@ -79,8 +79,8 @@ class FlapDamper:
     """Whether an operator's override is active on the address."""
     planned_failure: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
-    has_passed_checks: bool = False
-    """Whether this process has seen a majority for the address. A force-up is not one."""
+    known_mono: float = -math.inf
+    """When ``state`` last became up or down."""
 
     @property
     def last_ok_mono(self) -> float:
@@ -133,6 +133,8 @@ class FlapDamper:
             self.paused_up_s = now.mono - self.since_mono
         earlier_s = self.paused_up_s if state == "up" else 0.0
         self.state = state
+        if state != "unknown":
+            self.known_mono = now.mono
         self.since_mono = now.mono - earlier_s
         self.since_wall = now.wall - earlier_s
 

@@ -21,6 +21,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from dnslb.decide.health.recoveries import Recoveries
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
@@ -87,19 +88,15 @@ class FailureClocks:
 
     def __init__(self) -> None:
         self._by_name: dict[str, dict[str, FailureClock]] = {}
-        # By name and address, from when each remembered failure counts without a majority. That is
-        # never, if a majority has found the address healthy.
+        # By name and address, from when each remembered failure counts without a majority.
         self._grace_ends_by_name: dict[str, dict[str, float]] = {}
+        self.recoveries = Recoveries()
         self.revision = 0
         """Incremented when a failure begins to count, or ends, although no vote has changed."""
 
     def of(self, name: str) -> Mapping[str, FailureClock]:
         """Return the clocks of a name, by address."""
         return self._by_name.get(name, _NO_FAILURES)
-
-    def has_recovered(self, name: str, address: str) -> bool:
-        """Return whether a majority has found an address healthy whose failure is still stored."""
-        return self._grace_ends_by_name.get(name, {}).get(address) == math.inf
 
     def observe(
         self,
@@ -114,6 +111,9 @@ class FailureClocks:
         The states cover the name's endpoints, and then the removed ones. ``stored`` is what an
         earlier process or another member knew, by address.
         """
+        endpoints = (*lb.endpoints, *lb.removed)
+        cast = address_states(endpoints, cast_states)
+        self.recoveries.observe(lb.name, cast, stored, now)
         grace_ends = self._grace_ends_by_name.pop(lb.name, {})
         if not (DOWN in cast_states or stored or lb.name in self._by_name):
             return math.inf
@@ -122,17 +122,19 @@ class FailureClocks:
             if now.mono >= old_clock.expires_mono or (old_clock.is_copy and address not in stored):
                 del clocks[address]
                 self.revision += 1
-        endpoints = (*lb.endpoints, *lb.removed)
-        cast = address_states(endpoints, cast_states)
+        stored = {
+            address: row
+            for address, row in stored.items()
+            if not self.recoveries.has_recovered(lb.name, address, row, now)
+        }
         is_confirmed = confirmed_states == cast_states
         confirmed = cast if is_confirmed else address_states(endpoints, confirmed_states)
         for address, state in cast.items():
             if state == UP:
                 clocks.pop(address, None)
-                grace_ends[address] = math.inf
             elif state == DOWN:
-                row = None if grace_ends.pop(address, 0.0) == math.inf else stored.get(address)
-                _confirm(clocks, address, row, now).is_copy = False
+                grace_ends.pop(address, None)
+                _confirm(clocks, address, stored.get(address), now).is_copy = False
             if address in clocks and confirmed[address] == DOWN:
                 clocks[address].resume(now)
             elif address in clocks:
@@ -189,6 +191,7 @@ class FailureClocks:
             if not clocks:
                 del self._by_name[name]
             yield
+        self.recoveries.retain_only(lbs_by_name)
         self._grace_ends_by_name = {
             name: ends
             for name, ends in self._grace_ends_by_name.items()

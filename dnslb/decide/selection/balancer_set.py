@@ -187,12 +187,6 @@ class BalancerSet:
             dirty_indexes.update(self.cast_tally.changed_indexes(previous_cast))
         self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
 
-    def has_passed_checks(self, name: str, address: str) -> bool:
-        """Return whether this process has seen a majority for a configured address."""
-        balancer = self.by_name.get(name)
-        damper = None if balancer is None else balancer.dampers.get(address)
-        return damper is not None and damper.has_passed_checks
-
     def _advance_failure_clocks(self, balancer: Balancer, now: Now) -> float:
         """Apply the votes to a name's failure clocks, and return when to do so again."""
         lb = balancer.lb
@@ -205,19 +199,17 @@ class BalancerSet:
         return self.failures.observe(lb, cast, confirmed, self._stored_failures(lb.name, now), now)
 
     def _stored_failures(self, name: str, now: Now) -> Mapping[str, StoredFailure]:
-        """Return a name's stored failures, except those that may predate a recovery that we saw."""
+        """Return a name's stored failures, by address."""
         if self._store.facts.failures is not self._indexed_failures:
             self._indexed_failures = self._store.facts.failures
             self._stored_failures_by_name = {}
             for key, row in self._indexed_failures.items():
                 row_name, address = split_failure_key(key)
                 self._stored_failures_by_name.setdefault(row_name, {})[address] = row
-        clocks = self.failures.of(name)
         return {
             address: row
             for address, row in self._stored_failures_by_name.get(name, {}).items()
             if not row.is_expired(now)
-            if address in clocks or not self.has_passed_checks(name, address)
         }
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:

@@ -99,8 +99,6 @@ def _build_candidates(
         commands = [overrides[p] for p in entry.positions] if overrides else ()
         kind = override.kind if commands and (override := effective_override(commands)) else None
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
-        cast_vote = entry.vote(lb, health.states, is_forced_up=False)[1] if commands else vote
-        damper.has_passed_checks |= cast_vote == "up"
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
         down_due_mono = math.inf

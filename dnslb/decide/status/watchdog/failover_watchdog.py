@@ -254,7 +254,7 @@ class FailoverWatchdog:
             row = self._store.facts.disputes.get(failure_key(lb.name, address))
             if row is not None and not row.is_expired(context.now):
                 damper = context.balancers[lb.name].dampers[address]
-                if not (damper.has_been_up or damper.settled):
+                if not row.began_before(damper.known_mono, context.now):
                     since_mono = min(since_mono, row.start_mono(context.now))
             if since_mono < math.inf:
                 timers.disputed_since[address] = since_mono
@@ -321,7 +321,7 @@ class FailoverWatchdog:
         if row is None or row.is_expired(now) or timers.is_unknown_backdated:
             return
         timers.is_unknown_backdated = True
-        was_known = any(d.has_been_up or d.settled for d in balancer.dampers.values())
+        was_known = any(row.began_before(d.known_mono, now) for d in balancer.dampers.values())
         if timers.unknown is not None and not was_known:
             earliest_mono = timers.unknown + FIRST_CHECKS_S - _unknown_limit_s(lb)
             timers.unknown = min(timers.unknown, max(row.start_mono(now), earliest_mono))

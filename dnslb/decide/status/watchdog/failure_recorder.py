@@ -255,21 +255,19 @@ class FailureRecorder:
             or address in watchdog.published_failures.get(name, ())
             or self._propagation.is_unverified(str(RRsetKey(name, rtype_of(address))))
         )
-        if clock is None or clock.confirmed_mono is None:
-            is_kept = clock is not None or not self._has_recovered(name, address)
-        elif not (deadline or self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now)):
-            is_kept = True  # With many names, the watchdog starts a deadline later than the clock.
-        elif may_be_served:
-            is_current = self._is_current(row, name, clock, deadline, now)
-            return row if is_current else _to_row(clock, deadline, now)
-        else:
+        if self._balancers.failures.recoveries.has_recovered(name, address, row, now):
+            return _to_row(clock, deadline, now) if clock and may_be_served else None
+        # With many names, the watchdog starts a deadline later than the clock.
+        if (
+            clock is None
+            or clock.confirmed_mono is None
+            or not (deadline or self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now))
+        ):
+            return None if self._is_reached(now.mono + row.remaining_s(now), now) else row
+        if not may_be_served:
             return None
-        expires_mono = now.mono + row.remaining_s(now)
-        return row if is_kept and not self._is_reached(expires_mono, now) else None
-
-    def _has_recovered(self, name: str, address: str) -> bool:
-        has_passed_checks = self._balancers.has_passed_checks(name, address)
-        return has_passed_checks or self._balancers.failures.has_recovered(name, address)
+        is_current = self._is_current(row, name, clock, deadline, now)
+        return row if is_current else _to_row(clock, deadline, now)
 
     def _is_current(
         self,
