@@ -55,12 +55,12 @@ class NotifyingController:
             self.log.record_delivery(notification, sim.now)
         return [f"{message.state} {message.incident.title}" for message in notifications]
 
-    def watch(self, seconds, leads=True):
+    def watch(self, seconds):
         """Return the text of each message about failovers within ``seconds``."""
         messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
-            self.failover_log.observe(self.sim.status, is_leader=leads)
+            self.failover_log.observe(self.sim.status)
             self.sim.wait(1)
             if notification := self.failover_log.due_message(self.sim.now):
                 self.failover_payloads.append(build_payload(notification, "one", 0.0))
@@ -472,10 +472,42 @@ def test_many_failovers_share_one_message():
 
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
     notifier = NotifyingController(make_balancer(WWW, A, B))
-    notifier.sim.vote_all({A: "down"})
-    assert notifier.watch(10, leads=False) + notifier.watch(10) == []
-    notifier.sim.vote_all({A: "up"})
+    leader = notifier.sim
+    follower = ControllerSim(leader.settings, state=leader.state, now=leader.now)
+    notifier.sim = follower.start(with_lease=False)
+    follower.vote_all("up")
+    assert notifier.watch(1) == []
+    for sim in (leader, follower):
+        sim.vote_all({A: "down"})
+    leader.wait(5)
+    follower.records, follower.state = leader.records, leader.state
+    follower.feed(StateLoaded(follower.state, 0.0))
+    assert notifier.watch(10) == []
+    follower.feed(LeaseChanged(follower.make_lease(term=2)))
+    assert notifier.watch(15) == []
+    follower.vote_all({A: "up"})
     assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
+
+
+@pytest.mark.parametrize("disturbance", ["lease lapses", "clock steps back"])
+def test_own_failover_is_reported_whatever_the_lease_and_the_clock_do(disturbance):
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    sim = notifier.sim
+    notifier.watch(1)
+    if disturbance == "clock steps back":
+        sim.now = sim.now._replace(wall=sim.now.wall - 3600)
+    sim.vote_all({A: "down"})
+    sim.wait(2)
+    if disturbance == "lease lapses":
+        sim.feed(LeaseChanged(None))
+    assert notifier.watch(10) == [f"failover of {WWW} A: withdrew {A} [one]"]
+
+
+def test_failover_before_its_messages_were_enabled_is_not_reported():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    notifier.sim.vote_all({A: "down"})
+    notifier.sim.wait(2)
+    assert notifier.watch(10) == []
 
 
 @pytest.mark.parametrize("should_restart", [False, True])

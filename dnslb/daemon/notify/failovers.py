@@ -27,8 +27,8 @@ class FailoverLog:
         # By name, the addresses that have been down and were not added to DNS again since.
         self._failed_addrs_by_lb: dict[str, set[str]] = {}
         self._seen_keys: set[tuple[str, float | None]] = set()
-        # Older changes were loaded from the history, or applied by another leader.
-        self._since_wall: float | None = None
+        # The changes in the first status were applied before these messages were enabled.
+        self._has_observed = False
         self._counts: Counter[str] = Counter()
         self._names: set[str] = set()
         self._batch_lines: list[str] = []
@@ -36,10 +36,11 @@ class FailoverLog:
         self._pending_notification: Notification | None = None
         self._not_before_mono = -math.inf
 
-    def observe(self, status: Status, *, is_leader: bool) -> None:
-        """Collect the new changes. Call this for every status, because some appear in only one."""
-        if self._since_wall is None or not is_leader:
-            self._since_wall = status.at.wall
+    def observe(self, status: Status) -> None:
+        """Collect the new changes. Call this for every status, because some appear in only one.
+
+        A status lists only this instance's own writes, so the lease does not matter.
+        """
         changes = [change for change in reversed(status.changes) if change.applied_wall is not None]
         self._failed_addrs_by_lb = {
             n: addrs for n, addrs in self._failed_addrs_by_lb.items() if n in status.loadbalancers
@@ -53,11 +54,11 @@ class FailoverLog:
             self._failed_addrs_by_lb.setdefault(name, set()).update(addresses)
         for change in changes:
             if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
-                is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
                 category = self._classify_change(change, down_by_lb.get(change.key.name, set()))
-                if category and is_own_change:
+                if category and self._has_observed:
                     self._add_to_batch(category, change, status.at)
         self._seen_keys = {(change.id, change.applied_wall) for change in changes}
+        self._has_observed = True
 
     def _classify_change(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""

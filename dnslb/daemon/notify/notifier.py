@@ -148,7 +148,7 @@ class AlertNotifier:
         for incident_log in self.tracker.logs:
             incident_log.observe(status.attention)
         if self._failover_log is not None:
-            self._failover_log.observe(status, is_leader=self._is_leader())
+            self._failover_log.observe(status)
 
     async def run(self) -> None:
         """Track, store and notify incidents, until cancelled or stopped."""
