@@ -186,7 +186,9 @@ class SimulatedMember:
             zone=zone_of(provider), state="applying", plan_id=(provider, start_time)
         )
         self.changes_by_provider[provider] = plan
-        failure = await self._call(provider, "write")
+        failure = Failure("unknown", "the write was interrupted", is_cancelled=True)
+        with trio.move_on_after(self.sim.lease_lapses_after_s):
+            failure = await self._call(provider, "write")
         del self.changes_by_provider[provider]
         outcome = WriteOutcome(plan, failure or WriteReceipt(), trio.current_time() - start_time)
         self.handover.observe(WriteEnded(outcome))
@@ -214,6 +216,8 @@ class HandoverSim:
     not_ready: tuple = ()
     failing_successors: tuple = ()
     """Members to which a hand-over fails."""
+    lease_lapses_after_s: float = float("inf")
+    """When a brief lapse of the lease cancels each write that has not ended."""
     leader: str = "m1"
     handover_attempt_count: int = 0
     handovers: list = field(default_factory=list)

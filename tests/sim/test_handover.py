@@ -235,6 +235,13 @@ def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(is_cancel
     assert successors(simulate(sim, 60, background_task=fail_claims)) == expected
 
 
+@pytest.mark.parametrize(("lapse_after_s", "expected"), [(5.0, ["m2"]), (1.0, [])])
+def test_cancelled_writes_move_the_leadership_only_if_they_hung(lapse_after_s, expected):
+    sim = HandoverSim(hanging_writes_behaviour("m1"), lease_lapses_after_s=lapse_after_s)
+    assert successors(simulate(sim, 60)) == expected
+    assert all(entry.endswith("before the lease lapsed") for entry in sim.log_entries)
+
+
 def test_one_hanging_write_does_not_move_the_leadership():
     sim = simulate(HandoverSim(hanging_writes_behaviour("m1", end_s=FAULT_AT + 5)), 300)
     assert sim.failover_times_s

@@ -141,14 +141,22 @@ class HandoverManager:
                 may_hang = True
             case _:
                 return
-        if isinstance(result, Failure) and result.is_cancelled:
-            return
         provider = self._context.settings().provider_of(zone).name
+        if isinstance(result, Failure) and result.is_cancelled:
+            # If the lease lapses often, a write that hangs never reaches its timeout.
+            if not (
+                isinstance(event, WriteEnded) and self._is_hung(provider, event.outcome.took_s)
+            ):
+                return
+            result = replace(result, sentence="no response to a write before the lease lapsed")
         is_write = not isinstance(event, ZoneRead)
         if not isinstance(result, Failure) or result.kind == "refused":
             self._unanswered_calls.end_streak(provider, only_reads=not is_write)
         elif result.silent_server or (may_hang and result.kind == "unknown"):
             self._unanswered_calls.record(provider, result, mono_s(), is_write=is_write)
+
+    def _is_hung(self, provider: str, write_s: float) -> bool:
+        return write_s >= max(HANG_S, 2 * self._write_s.get(provider, 0.0))
 
     def _record_result(self, name: str, result: ZoneReading | WriteReceipt | Failure) -> str:
         provider = self._context.settings().provider_of(name).name
@@ -198,7 +206,7 @@ class HandoverManager:
             provider
             for plan, zone in zone_by_plan.items()
             for provider in (settings.provider_of(zone).name,)
-            if now - self._write_starts[plan] >= max(HANG_S, 2 * self._write_s.get(provider, 0.0))
+            if self._is_hung(provider, now - self._write_starts[plan])
         }
         due_providers = {*self._policy.outages, *self._unanswered_calls.stalled_providers(now)}
         for provider, bundle in self._context.bundles_by_provider.items():
