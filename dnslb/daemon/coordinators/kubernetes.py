@@ -8,7 +8,7 @@ import secrets
 from random import SystemRandom
 
 from dnslb import __version__
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.alerting.registry import CONFIG_REFUSED
@@ -26,6 +26,16 @@ from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
+
+_HOLDER_ALERT_KINDS = (
+    Kind.ENDPOINTS_FROM,
+    Kind.DECLARATION_REFUSED,
+    Kind.SERVER_SILENT,
+    Kind.DEAD_HINT,
+    Kind.MONITOR_LIST,
+    Kind.MONITOR_LIST_CONTESTED,
+)
+"""The kinds that only the holder checks, besides those about a zone. They can outlast its lease."""
 
 
 class KubernetesCoordinator(Coordinator):
@@ -128,6 +138,13 @@ class KubernetesCoordinator(Coordinator):
     @property
     def could_lead(self) -> bool:
         return self._election.is_candidate
+
+    def unchecked_alert_reason(self, kind: str, subject: str) -> str:
+        """Return a reason if only the holder checks the alert, since replicas share no alerts."""
+        needs_lease = kind in _HOLDER_ALERT_KINDS or entry_of(kind).scope == "zone"
+        if needs_lease and self._lease() is None and not self._config.dry_run:
+            return "the Lease holder raises it again if it still applies"
+        return ""
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run an operator command on this replica.

@@ -14,6 +14,7 @@ from dnslb.errors import CommandRefused, ConfigError
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import FakeClock
 from tests.config.loading import ConfigLoader
+from tests.daemon.sample_data import lease
 from tests.election.kubernetes.elector_harness import AlertRecorder, FakeWorkers
 from tests.election.kubernetes.lease_steps import foreign_lease
 
@@ -106,3 +107,18 @@ async def test_invalid_kubeconfig_fails_startup(loader: ConfigLoader, tmp_path: 
     )
     with pytest.raises(ConfigError, match=r"kubeconfig .* cannot be used"):
         await coordinator.open()
+
+
+@pytest.mark.parametrize(
+    "kind", ["endpoints-from", "declaration-refused", "delegated-elsewhere", "server-silent"]
+)
+async def test_alert_that_only_the_holder_checks_does_not_resolve_without_the_lease(
+    kind: str, loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    coordinator = make_coordinator(loader, AlertRecorder())
+    assert "raises it again" in coordinator.unchecked_alert_reason(kind, "example.org")
+    assert not coordinator.unchecked_alert_reason("agent-silent", "a1")
+    dry_run = make_coordinator(loader, AlertRecorder(), "-dry-run")
+    assert not dry_run.unchecked_alert_reason(kind, "example.org")
+    monkeypatch.setattr(coordinator, "_lease", lease)
+    assert not coordinator.unchecked_alert_reason(kind, "example.org")
