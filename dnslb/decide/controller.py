@@ -205,6 +205,7 @@ class Controller:
         self._actions = []
         if clock_jump_s := self._store.expiry.detect_clock_step(now):
             self._log.on_clock_step(clock_jump_s, now)
+            self._store.timers.on_clock_step(clock_jump_s, now)
         if stalled_s := self._stall_tracker.check_deadline(self._last_deadline, now):
             self._balancers.failures.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):

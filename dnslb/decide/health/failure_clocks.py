@@ -125,6 +125,8 @@ class FailureClocks:
         stored = {
             address: row
             for address, row in stored.items()
+            # A row's expiry ends no failure that counts already; only a lack of checks does.
+            if address in clocks or not row.is_expired(now)
             if not self.recoveries.has_recovered(lb.name, address, row, now)
         }
         is_confirmed = confirmed_states == cast_states

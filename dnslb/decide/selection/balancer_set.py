@@ -196,9 +196,9 @@ class BalancerSet:
         confirmed = cast
         if self.cast_tally is not self.vote_tally:
             confirmed = bytes(map(self.vote_tally.states.__getitem__, indexes))
-        return self.failures.observe(lb, cast, confirmed, self._stored_failures(lb.name, now), now)
+        return self.failures.observe(lb, cast, confirmed, self._stored_failures(lb.name), now)
 
-    def _stored_failures(self, name: str, now: Now) -> Mapping[str, StoredFailure]:
+    def _stored_failures(self, name: str) -> Mapping[str, StoredFailure]:
         """Return a name's stored failures, by address."""
         if self._store.facts.failures is not self._indexed_failures:
             self._indexed_failures = self._store.facts.failures
@@ -206,11 +206,7 @@ class BalancerSet:
             for key, row in self._indexed_failures.items():
                 row_name, address = split_failure_key(key)
                 self._stored_failures_by_name.setdefault(row_name, {})[address] = row
-        return {
-            address: row
-            for address, row in self._stored_failures_by_name.get(name, {}).items()
-            if not row.is_expired(now)
-        }
+        return self._stored_failures_by_name.get(name, {})
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""

@@ -19,6 +19,7 @@ from dnslb.decide.overrides.ledger import OverrideLedger
 from dnslb.decide.state.name_reservations import NameReservations
 from dnslb.decide.state.new_names import NewNames
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
+from dnslb.decide.state.stepped_timers import SteppedTimers
 from dnslb.decide.state.undeclared_names import UndeclaredNames
 from dnslb.decide.state.write_ahead import WriteAheadState
 from dnslb.decide.zones.failure_backoff import RetryBackoff
@@ -145,6 +146,7 @@ class StoreClient:
     def __init__(self) -> None:
         self.decisions = WriteAheadState()
         self.expiry = OverrideExpiryTracker()
+        self.timers = SteppedTimers()
         self.undeclared = UndeclaredNames(self.expiry)
         self.reservations = NameReservations(self.expiry)
         self._settings = Settings()
@@ -200,7 +202,12 @@ class StoreClient:
 
     @property
     def facts(self) -> Facts:
-        """The facts as last stored."""
+        """The facts as last stored, with their timers corrected for steps of the wall clock."""
+        return self.timers.facts
+
+    @property
+    def uncorrected_facts(self) -> Facts:
+        """The facts exactly as last stored."""
         return self._state.facts
 
     @property
@@ -230,6 +237,7 @@ class StoreClient:
 
     def _set_state(self, state: StoredState) -> None:
         self._state = state
+        self.timers.use_stored(state.facts)
         self.new_names.forget_removed_marks()
         if not self.overrides.is_based_on(state):
             self.overrides.update(state, self._settings, self.decisions.owned_names())

@@ -82,6 +82,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
 
 
 TABLE_NAMES: tuple[str, ...] = Facts.__struct_fields__
+TIMER_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets", "recoveries")
+"""The tables whose rows are a `StoredTimer`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
+from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, StateLoaded
 from tests.decide.controller_sim import ControllerSim, make_balancer
 from tests.decide.test_remembered_facts import (
     WWW,
@@ -89,3 +89,40 @@ def test_failure_right_after_a_recovery_replaces_the_stored_one():
     sim = successor_of(sim).start()
     sim.vote_all({A: "down", B: "up"})
     assert sim.status.loadbalancers[WWW].down_since == {A: pytest.approx(failed_wall, abs=0.01)}
+
+
+def blocked_leader() -> ControllerSim:
+    sim = healthy_sim()
+    sim.holds_writes = True
+    sim.vote_all({A: "down"})
+    sim.wait(60)
+    return sim
+
+
+def restarted_without_majority(sim: ControllerSim) -> ControllerSim:
+    sim = successor_of(sim).start()
+    sim.vote_all({A: "unknown", B: "up"})
+    return sim
+
+
+@pytest.mark.parametrize("step_s", [3600, -3600])
+@pytest.mark.parametrize("uptime_s", [1, 20])
+def test_clock_step_does_not_expire_a_stored_failure(uptime_s, step_s):
+    sim = restarted_without_majority(blocked_leader())
+    sim.wait(uptime_s)
+    sim.now = sim.now._replace(wall=sim.now.wall + step_s)
+    sim.vote("a1", {A: "up"})
+    sim.wait(5)
+    assert blocked_sentences(sim)
+    sim = restarted_without_majority(sim)
+    sim.wait(5)
+    assert blocked_sentences(sim)
+
+
+def test_stored_failure_of_a_checked_address_lasts_while_no_leader_renews_it():
+    sim = successor_of(blocked_leader()).start(with_lease=False)
+    sim.feed(LeaderChanged(None))
+    sim.vote_all({A: "unknown", B: "up"})
+    sim.wait(700)
+    sim.vote("a1", {A: "up"})
+    assert blocked_sentences(sim)

@@ -20,7 +20,7 @@ from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.facts import Facts, diff_facts
+from dnslb.model.state.facts import TIMER_TABLE_NAMES, Facts, diff_facts
 from dnslb.model.state.stored_failures import (
     FAILURE_EXPIRY_S,
     STORE_INTERVAL_S,
@@ -35,7 +35,6 @@ ROWS_MAX = 250
 """Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
 _LAG_ITEMS_MAX = 4
 """The most name servers, and the most addresses, in one `StoredLag`."""
-_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets", "recoveries")
 _REFRESH_S = FAILURE_EXPIRY_S / 2
 _RETRY_DELAY_S = 8.0
 _COMPARE_INTERVAL_S = 0.2
@@ -114,8 +113,8 @@ class FailureRecorder:
         )
 
     def _stored(self) -> Facts:
-        facts = self._store.facts
-        return Facts(**{name: facts.table(name) for name in _TABLE_NAMES})
+        facts = self._store.uncorrected_facts
+        return Facts(**{name: facts.table(name) for name in TIMER_TABLE_NAMES})
 
     def _current_facts(self, watchdog: FailoverWatchdog, now: Now) -> Facts:
         """Return the tables as they should be stored."""
