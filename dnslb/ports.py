@@ -335,13 +335,19 @@ class PublishedRecords(Protocol):
     """The records that this instance believes to be in DNS, for the verifier to compare against."""
 
     def names(self) -> Collection[str]:
-        """Return the load balancer names to verify; empty while another instance may be writing."""
+        """Return the load balancer names to verify; empty unless this instance is the writer."""
+
+    def zone_of(self, name: str) -> str | None:
+        """Return the zone in which this instance verifies ``name``, or None if it does not.
+
+        Unlike `records`, this is not affected by a write or by a lapse of the lease.
+        """
 
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
         """Return the zone of ``name`` and the addresses in each of its RRsets.
 
         An RRset whose addresses were all withdrawn as down is included, and empty. Returns None if
-        the records are unknown or about to change.
+        the records are unknown or about to change, or if the name has no `zone_of`.
         """
 
     def watched_names(self) -> Collection[str]:

@@ -730,6 +730,7 @@ class Controller:
             self._fenced_out_lease,
             self._log.counters,
             self._actions,
+            is_writer=self._is_writer,
         )
         if status is not None:
             self._actions.append(PublishStatus(status))

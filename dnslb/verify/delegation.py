@@ -99,10 +99,7 @@ class DelegationChecker:
         due_by_zone: dict[str, float] = {}
         while True:
             await trio.sleep(TICK_S)
-            zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
-            for name in self._published.names():
-                if (zone_records := self._published.records(name)) is not None and zone_records[1]:
-                    zones.setdefault(*zone_records)
+            zones = self._zones_to_check()
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
             for zone, values_by_key in zones.items():
@@ -115,6 +112,21 @@ class DelegationChecker:
                 due_by_zone[zone] = self._clock.now().mono + (TICK_S if is_alerting else INTERVAL_S)
                 await trio.sleep(PAUSE_BETWEEN_ZONES_S)
 
+    def _zones_to_check(self) -> dict[str, Mapping[RRsetKey, tuple[str, ...]]]:
+        """Return the zones, each with the records of one of its names.
+
+        A zone whose records are unknown for now is included, without them, if it has an alert.
+        """
+        alerting_zones = {zone for _, zone in self._firing_alerts}
+        records_by_zone: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
+        for name in self._published.names():
+            if (zone_records := self._published.records(name)) is not None:
+                if zone_records[1] and not records_by_zone.get(zone_records[0]):
+                    records_by_zone[zone_records[0]] = zone_records[1]
+            elif (zone := self._published.zone_of(name)) is not None and zone in alerting_zones:
+                records_by_zone.setdefault(zone, {})
+        return records_by_zone
+
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
             servers = [s for s in await self._find_servers(zone) if not is_loopback(s.address)]
@@ -124,15 +136,16 @@ class DelegationChecker:
             foreign_server = await self._find_foreign_server(referral, servers, records)
         except NameServersUnknown:
             return
-        self._set_alert(
-            DELEGATED_ELSEWHERE,
-            zone,
-            foreign_server
-            and f"{zone} is delegated to {foreign_server}. Clients do not get the records that "
-            "dnslb writes, so failover has no effect",
-            f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
-            "that serves it",
-        )
+        if foreign_server is not None:
+            self._set_alert(
+                DELEGATED_ELSEWHERE,
+                zone,
+                foreign_server
+                and f"{zone} is delegated to {foreign_server}. Clients do not get the records that "
+                "dnslb writes, so failover has no effect",
+                f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
+                "that serves it",
+            )
         problem = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
         self._set_alert(
             SIGNATURES_EXPIRED,
@@ -186,14 +199,16 @@ class DelegationChecker:
         referral: Referral,
         servers: Iterable[NameServer],
         records: Mapping[RRsetKey, tuple[str, ...]],
-    ) -> str:
+    ) -> str | None:
         """Describe a delegated name server that serves other records than ours, or return "".
 
         There is no problem if the delegation includes one of ``servers``, or if this machine's
-        resolver returns our records.
+        resolver returns our records. Returns None if that cannot be decided without ``records``.
         """
         if any((server.name or "").lower() in referral.hosts for server in servers):
             return ""
+        if not records:
+            return None
         key = min(key for key, values in records.items() if values)
         ips = set(records[key])
         # The resolver follows a CNAME, and returns the target's addresses.

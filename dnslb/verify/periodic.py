@@ -87,7 +87,7 @@ class PeriodicChecker:
                 await trio.sleep_until(end_mono)
 
     async def _check_when_settled(self, name: str) -> None:
-        """Query a name once its zone has no change under way, or leave it to the next round."""
+        """Query a name once it has no change under way, or leave it to the next round."""
         for _ in range(int(WITHDRAWN_CHECK_INTERVAL_S / POLL_INTERVAL_S)):
             if self._published_records.records(name) is not None:
                 await self._check_name(name)
@@ -118,12 +118,12 @@ class PeriodicChecker:
     ) -> None:
         """Stop tracking the unexpected responses from name servers that no longer matter.
 
-        A response no longer matters once the servers return the expected records, or once dnslb has
-        changed those records.
+        A response no longer matters once the servers return the expected records, or once dnslb
+        expects other records or no longer verifies the name.
         """
         open_ = self._watcher.suspects_in(zone)
         self._suspects_by_zone[zone] = rrsets = {k: e for k, e in suspects.items() if k in open_}
-        keys = {key for key, entry in rrsets.items() if self._expected(zone, key) != entry.rrset}
+        keys = {key for key, entry in rrsets.items() if self._is_obsolete(zone, entry)}
         for key in keys:
             del rrsets[key]
         if keys:
@@ -131,10 +131,15 @@ class PeriodicChecker:
         if not rrsets:
             del self._suspects_by_zone[zone]
 
-    def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
-        records = self._published_records.records(key.name)
-        values = records[1].get(key) if records is not None and records[0] == zone else None
-        return None if values is None else RRset(key, TTL_MAX, values)
+    def _is_obsolete(self, zone: str, suspect: ExpectedRRset) -> bool:
+        """Return whether dnslb is known not to expect these records any more."""
+        key = suspect.key
+        if self._published_records.zone_of(key.name) != zone:
+            return True
+        if (zone_records := self._published_records.records(key.name)) is None:
+            return False
+        values = zone_records[1].get(key)
+        return values is None or RRset(key, TTL_MAX, values) != suspect.rrset
 
     async def _check_name(self, name: str) -> None:
         zone_records = self._published_records.records(name)

@@ -481,9 +481,10 @@ class PropagationWatcher:
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
         if (watch := self._get_zone_watch(zone, should_create=bool(expected))) is not None:
+            had_suspects = bool(watch.suspect_rrsets)
             watch.expect(expected)
-            if not expected:
-                watch.reset_last_report()
+            if had_suspects or not expected:
+                watch.repeat_report()
 
     def set_suspects_nowait(self, zone: str, suspects: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Set the records that must be queried again because a name server may have stopped serving
@@ -581,6 +582,7 @@ class ZoneWatch:
         self._skipped_reasons: tuple[str, ...] = ()
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
+        self._must_repeat_report = False
         self._done_event = trio.Event()
         self.views = watcher.view_detector
 
@@ -621,11 +623,16 @@ class ZoneWatch:
         if not self._expected:
             self._report_state(VerificationReport(self.zone))
 
-    def reset_last_report(self) -> None:
-        """Forget the last report, which the controller has discarded, so that the next one is sent
-        in full.
+    def repeat_report(self) -> None:
+        """Report again what is still wrong, because the controller may have discarded it.
+
+        It does so when it expects no more records, and when it acquires a new lease.
         """
-        self._last_report = VerificationReport(self.zone)
+        if not self._expected:
+            self._last_report = VerificationReport(self.zone)
+        self._must_repeat_report = self._last_report != VerificationReport(self.zone)
+        for server in self._watches.values():
+            server.wakeup_event.set()
 
     def expect(self, rrsets: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the written records that the name servers are expected to return.
@@ -785,7 +792,8 @@ class ZoneWatch:
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.
             report = last_report
-        if confirmations or report != self._last_report:
+        if confirmations or report != self._last_report or self._must_repeat_report:
+            self._must_repeat_report = False
             self._last_report = report
             self._reported_mono = now_mono
             self._watch.send_report(replace(report, seen=confirmations))

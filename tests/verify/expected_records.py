@@ -16,12 +16,19 @@ class FakePublishedRecords:
             name: {RRsetKey(name, "A"): NEW_IPS} for name in names
         }
         self.withdrawn_by_name: dict[str, set[str]] = {}
+        # The names whose records are unknown for now.
+        self.changing_names: set[str] = set()
         self.mismatched_zones: list[str] = []
 
     def names(self) -> list[str]:
         return [*self.rrsets_by_name]
 
+    def zone_of(self, name: str) -> str | None:
+        return ZONE if name in self.rrsets_by_name else None
+
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
+        if name in self.changing_names:
+            return None
         return (ZONE, self.rrsets_by_name[name]) if name in self.rrsets_by_name else None
 
     def watched_names(self) -> list[str]:

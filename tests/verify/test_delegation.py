@@ -107,6 +107,22 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
     assert fake_delegation.alerts.alerts_by_key == {}
 
 
+@pytest.mark.parametrize("ending", ["delegation is fixed", "name is removed"])
+async def test_alert_stays_while_the_records_are_unknown(
+    fake_delegation: FakeDelegation, autojump_clock: MockClock, ending: str
+) -> None:
+    await trio.sleep(TICK_S + 1)
+    fake_delegation.records.changing_names = {key().name}
+    await trio.sleep(3 * TICK_S)
+    assert list(fake_delegation.alerts.alerts_by_key) == [(DELEGATED_ELSEWHERE, ZONE)]
+    if ending == "delegation is fixed":
+        fake_delegation.parent_records = (f"{ZONE}. 60 IN NS ns1.example.org.",)
+    else:
+        fake_delegation.records.rrsets_by_name = {}
+    await trio.sleep(3 * TICK_S)
+    assert fake_delegation.alerts.alerts_by_key == {}
+
+
 @pytest.mark.parametrize("scenario", ["same answer", "resolver", "not delegated", "loopback"])
 async def test_legitimate_other_name_servers_raise_no_alert(
     fake_delegation: FakeDelegation, autojump_clock: MockClock, scenario: str

@@ -123,7 +123,7 @@ async def test_single_lost_response_is_not_reported(
     assert [report.lagging for report in verifier_harness.reports] == [()]
 
 
-@pytest.mark.parametrize("scenario", ["changes", "is not known", "is written anew"])
+@pytest.mark.parametrize("scenario", ["changes", "is removed", "is written anew"])
 async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     verifier_harness: VerifierHarness,
     fake_records: FakePublishedRecords,
@@ -135,13 +135,44 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     assert len(verifier_harness.lagging_servers) == 2
     if scenario == "changes":
         fake_records.rrsets_by_name[WWW] = {key(): OLD}
-    elif scenario == "is not known":
+    elif scenario == "is removed":
         del fake_records.rrsets_by_name[WWW]
     else:
         fake_records.rrsets_by_name[WWW] = {key(): OLD}
         verifier_harness.expect(values=OLD)
     await trio.sleep(3)
     assert verifier_harness.lagging_servers == ()
+
+
+async def test_lag_becomes_overdue_although_the_records_are_unknown_at_times(
+    verifier_harness: VerifierHarness, fake_records: FakePublishedRecords, autojump_clock: MockClock
+) -> None:
+    verifier_harness.servers.set_records(OLD, servers=(NS2,))
+    await trio.sleep(SCAN_PERIOD_S + 5)
+    for _ in range(int(verifier_harness.watch.timeout_s / 10) + 1):
+        fake_records.changing_names ^= {WWW}
+        await trio.sleep(10)
+        assert len(verifier_harness.lagging_servers) == 1
+    assert verifier_harness.lagging_servers[0].overdue
+    fake_records.changing_names = {WWW}
+    verifier_harness.servers.set_records(NEW_IPS)
+    await trio.sleep(15)
+    assert verifier_harness.lagging_servers == ()
+
+
+@pytest.mark.parametrize("is_new_lease", [False, True])
+async def test_lag_that_the_controller_has_discarded_is_reported_again_at_once(
+    verifier_harness: VerifierHarness, autojump_clock: MockClock, is_new_lease: bool
+) -> None:
+    verifier_harness.servers.set_records(OLD, servers=(NS2,))
+    await trio.sleep(SCAN_PERIOD_S + verifier_harness.watch.timeout_s + 15)
+    verifier_harness.reports.clear()
+    if is_new_lease:
+        verifier_harness.expect()
+    else:
+        verifier_harness.watch.expect_nowait(ZONE, {})
+    await trio.sleep(0.5)
+    assert [lag.overdue for lag in verifier_harness.lagging_servers] == [True]
 
 
 async def test_detected_lag_survives_other_updates_of_the_zone(

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_if_known
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import LoadBalancerView, Status, ZoneView
 from dnslb.ports import Observable
 
 
@@ -16,39 +16,46 @@ class StatusPublishedRecords:
     """A view of the published records in the latest status. Implements
     `dnslb.ports.PublishedRecords`.
 
-    ``is_leader`` returns whether this instance is the leader. ``provider`` is the provider's name
-    if there are several.
+    ``provider`` is the provider's name if there are several.
     """
 
     def __init__(
-        self,
-        status: Observable[Status],
-        is_leader: Callable[[], bool],
-        post_event: Callable[[Event], None],
-        provider: str = "",
+        self, status: Observable[Status], post_event: Callable[[Event], None], provider: str = ""
     ) -> None:
         self._status = status
-        self._is_leader = is_leader
         self._post_event = post_event
         self._provider = provider
 
+    @property
+    def _lbs_by_name(self) -> Mapping[str, LoadBalancerView]:
+        status = self._status.value
+        return status.loadbalancers if status.is_writer else {}
+
+    def _find_views(self, name: str) -> tuple[LoadBalancerView, ZoneView] | None:
+        """Return the views of a name and its zone, if this instance verifies the name."""
+        lb = self._lbs_by_name.get(qualify_if_known(name, self._provider, self._lbs_by_name))
+        zone = None if lb is None else self._status.value.zones.get(lb.zone or "")
+        if lb is None or zone is None or zone.provider != self._provider:
+            return None
+        return None if lb.is_unserved or lb.name in zone.proxied_lbs else (lb, zone)
+
     def names(self) -> Collection[str]:
-        lbs_by_name = self._status.value.loadbalancers if self._is_leader() else ()
-        return list(dict.fromkeys(map(plain_name, lbs_by_name)))
+        return list(dict.fromkeys(map(plain_name, self._lbs_by_name)))
+
+    def zone_of(self, name: str) -> str | None:
+        views = self._find_views(name)
+        return None if views is None else plain_name(views[1].name)
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
-        status = self._status.value
-        lb = status.loadbalancers.get(qualify_if_known(name, self._provider, status.loadbalancers))
-        zone = None if lb is None else status.zones.get(lb.zone or "")
-        if lb is None or zone is None or not self._is_leader() or zone.provider != self._provider:
+        views = self._find_views(name)
+        # Without the lease, another instance may be writing.
+        if views is None or self._status.value.lease is None:
             return None
-        # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
-        # writes change nothing, so the published records can still be verified.
-        is_changing = zone.is_in_flight and not zone.error
-        if lb.is_unserved or is_changing or not zone.is_confirmed or lb.name in zone.proxied_lbs:
+        lb, zone = views
+        if lb.published is None or _is_changing(lb.name, zone):
             return None
         addresses_by_key: dict[RRsetKey, tuple[str, ...]] = {}
-        for address in lb.published or ():
+        for address in lb.published:
             key = RRsetKey(name, rtype_of(address))
             addresses_by_key[key] = (*addresses_by_key.get(key, ()), address)
         # A name without any record is left out, because a wildcard may answer for it.
@@ -57,11 +64,11 @@ class StatusPublishedRecords:
         return plain_name(zone.name), addresses_by_key
 
     def watched_names(self) -> list[str]:
-        lbs = self._status.value.loadbalancers.values() if self._is_leader() else ()
+        lbs = self._lbs_by_name.values()
         return list(dict.fromkeys(plain_name(lb.name) for lb in lbs if lb.watched_ips))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        lbs = self._status.value.loadbalancers.values() if self._is_leader() else ()
+        lbs = self._lbs_by_name.values()
         return {plain_name(lb.name): addresses for lb in lbs if (addresses := lb.withdrawn_as_down)}
 
     def report_mismatch(self, zone: str) -> None:
@@ -71,3 +78,11 @@ class StatusPublishedRecords:
         # reread as soon as possible.
         if zone_view is not None and not zone_view.error:
             self._post_event(ZonesPossiblyChanged((zone_view.name,)))
+
+
+def _is_changing(name: str, zone: ZoneView) -> bool:
+    """Return whether a write may explain why a name server returns other records for a name."""
+    if zone.propagating_names is None or name in zone.propagating_names:
+        return True
+    # Failed writes change nothing, so the published records can still be verified.
+    return name in zone.unconfirmed_names and not zone.error

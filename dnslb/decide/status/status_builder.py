@@ -159,6 +159,8 @@ class StatusBuilder:
         fenced_lease: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
+        *,
+        is_writer: bool,
     ) -> Generator[None, None, Status | None]:
         """Return a new status, or None if rate limiting defers it until `next_due_mono`.
 
@@ -217,6 +219,7 @@ class StatusBuilder:
             released_rrsets=self._released_rrsets(),
             health_counts={w: states.count(byte) for byte, w in enumerate(VOTE_STATES)},
             has_lasting_leader=self._leadership.is_attended(now.mono),
+            is_writer=is_writer,
             is_state_loaded=self._store.is_loaded,
         )
         return self.latest_status

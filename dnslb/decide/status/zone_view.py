@@ -72,6 +72,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         is_verified=provider.unverified is None and not provider.guesses,
         served_ips=dict(zone.served_addresses),
         is_confirmed=zone.is_fully_served,
+        propagating_names=zone.propagating_names,
         confirmed_wall=zone.confirmed_wall,
         vanished_until=zone.cached_until,
         silent=zone.is_silent,

@@ -151,6 +151,11 @@ class ZoneState:
     """Whether every reachable name server has returned all records that dnslb manages
     in the zone.
     """
+    propagating_names: frozenset[str] | None = None
+    """The names whose records the name servers have yet to confirm.
+
+    None until this instance has read the zone as its writer.
+    """
     is_ownership_unknown: bool = False
     """Whether writes to the zone wait because its provider, server or owner id has changed.
 

@@ -414,6 +414,8 @@ class ZoneView:
     """Whether changes to the zone are verified against its name servers."""
     is_confirmed: bool = False
     """Whether the reachable name servers have confirmed all current records."""
+    propagating_names: frozenset[str] | None = frozenset()
+    """See `ZoneState.propagating_names`."""
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
     vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
@@ -584,6 +586,11 @@ class Status:
     """The open incidents, which the daemon adds."""
     has_lasting_leader: bool = True
     """False if no instance has recently led for long enough to send a notification."""
+    is_writer: bool = False
+    """Whether this instance holds the lease, or has lost it only just now and may regain it.
+
+    What it has found out stays its own to report meanwhile. Only the lease permits a write.
+    """
     is_state_loaded: bool = True
     """False until the stored state has been read; `operator` is empty until then."""
     leader_seen_wall: float | None = None

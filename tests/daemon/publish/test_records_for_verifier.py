@@ -10,27 +10,38 @@ from dnslb.daemon.publish.records_for_verifier import StatusPublishedRecords
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.watchable import Watchable
+from tests.daemon.sample_data import lease
 from tests.doubles.operations import VERIFIED_ZONE, ep, make_lb_view, make_status
 
 WWW_LB = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
+WWW, OTHER = frozenset({WWW_LB.name}), frozenset({"other.example.org"})
+WRITING_ZONE = replace(VERIFIED_ZONE, is_in_flight=True, unconfirmed_names=WWW)
+PROPAGATING_ZONE = replace(VERIFIED_ZONE, is_confirmed=False, propagating_names=WWW)
+
+
+def writer_status(lb_view, **fields):
+    return replace(make_status(lb_view), **{"lease": lease(), "is_writer": True, **fields})
 
 
 @pytest.mark.parametrize(
     ("zone", "is_queried", "is_read_again"),
     [
         (VERIFIED_ZONE, True, True),
-        (replace(VERIFIED_ZONE, is_in_flight=True), False, True),
-        (replace(VERIFIED_ZONE, is_confirmed=False), False, True),
+        (WRITING_ZONE, False, True),
+        (replace(WRITING_ZONE, unconfirmed_names=OTHER), True, True),
+        (PROPAGATING_ZONE, False, True),
+        (replace(PROPAGATING_ZONE, propagating_names=OTHER), True, True),
+        (replace(PROPAGATING_ZONE, propagating_names=None), False, True),
         (replace(VERIFIED_ZONE, proxied_lbs=frozenset({"www.example.org"})), False, True),
         # Clients still get the records from before writes began to fail.
         (replace(VERIFIED_ZONE, error="refused"), True, False),
-        (replace(VERIFIED_ZONE, error="refused", is_in_flight=True), True, False),
+        (replace(WRITING_ZONE, error="refused"), True, False),
     ],
 )
 def test_records_are_verified_even_while_writes_fail(zone, is_queried, is_read_again) -> None:
     events: list[Event] = []
-    status = Watchable(make_status(WWW_LB, zones={zone.name: zone}))
-    records = StatusPublishedRecords(status, lambda: True, events.append)
+    status = Watchable(writer_status(WWW_LB, zones={zone.name: zone}))
+    records = StatusPublishedRecords(status, events.append)
     expected_ips_by_key = {RRsetKey("www.example.org", "A"): ("192.0.2.1",)}
     assert records.records("www.example.org") == (
         (zone.name, expected_ips_by_key) if is_queried else None
@@ -39,13 +50,35 @@ def test_records_are_verified_even_while_writes_fail(zone, is_queried, is_read_a
     assert events == [ZonesPossiblyChanged((zone.name,))] * is_read_again
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_ours"),
+    [
+        ({"lease": None}, True),
+        ({"zones": {VERIFIED_ZONE.name: WRITING_ZONE}}, True),
+        ({"zones": {VERIFIED_ZONE.name: PROPAGATING_ZONE}}, True),
+        ({"lease": None, "is_writer": False}, False),
+    ],
+)
+def test_name_stays_ours_through_a_write_or_a_lapse_but_not_a_handover(fields, is_ours) -> None:
+    lb_view = replace(WWW_LB, down_since={"192.0.2.2": 0.0})
+    records = StatusPublishedRecords(Watchable(writer_status(lb_view, **fields)), [].append)
+    assert records.records(lb_view.name) is None
+    assert records.zone_of(lb_view.name) == (VERIFIED_ZONE.name if is_ours else None)
+    assert records.withdrawn_as_down() == ({lb_view.name: {"192.0.2.2"}} if is_ours else {})
+
+
+def test_unknown_records_are_not_taken_for_none() -> None:
+    status = Watchable(writer_status(replace(WWW_LB, published=None)))
+    assert StatusPublishedRecords(status, [].append).records(WWW_LB.name) is None
+
+
 @pytest.mark.parametrize("published_addresses", [("192.0.2.1",), ()])
 def test_type_of_a_withdrawn_address_is_verified_unless_the_name_is_gone(
     published_addresses,
 ) -> None:
     lb_view = replace(WWW_LB, published=published_addresses, down_since={"2001:db8::1": 0.0})
-    status = Watchable(make_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
-    records = StatusPublishedRecords(status, lambda: True, [].append)
+    status = Watchable(writer_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
+    records = StatusPublishedRecords(status, [].append)
     expected_ips_by_key = {
         RRsetKey(lb_view.name, "A"): published_addresses,
         RRsetKey(lb_view.name, "AAAA"): (),
@@ -59,8 +92,8 @@ def test_type_of_a_withdrawn_address_is_verified_unless_the_name_is_gone(
 
 def test_removed_address_is_watched_but_not_reported_as_down() -> None:
     lb_view = replace(WWW_LB, recently_removed=("2001:db8::1",))
-    status = Watchable(make_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
-    records = StatusPublishedRecords(status, lambda: True, [].append)
+    status = Watchable(writer_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
+    records = StatusPublishedRecords(status, [].append)
     expected_ips_by_key = {
         RRsetKey(lb_view.name, "A"): lb_view.published,
         RRsetKey(lb_view.name, "AAAA"): (),

@@ -216,6 +216,24 @@ def test_records_already_correct_at_first_start_are_verified() -> None:
     assert "not-published" in sim.alert_kinds()
 
 
+def test_status_names_the_records_that_are_still_propagating() -> None:
+    sim = applied_sim()
+    assert sim.status.zones[ZONE].propagating_names == {WWW_KEY.name, f"api.{ZONE}"}
+    seen = tuple(ConfirmedRRset(rrset, 1.0) for rrset in sim.expected_rrsets_by_zone[ZONE].values())
+    sim.feed(PublicationChecked(VerificationReport(ZONE, seen)))
+    assert sim.status.zones[ZONE].propagating_names == frozenset()
+
+
+def test_instance_stays_the_writer_through_a_brief_lapse_of_the_lease() -> None:
+    sim = applied_sim()
+    sim.feed(LeaseChanged(None))
+    sim.wait(19)
+    assert sim.status.is_writer
+    sim.wait(2)
+    assert not sim.status.is_writer
+    assert sim.status.zones[ZONE].propagating_names is None
+
+
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     sim = restart(applied_sim())
     old_expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
