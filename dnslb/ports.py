@@ -238,6 +238,9 @@ class ZoneChangeListener(Protocol):
     def zones(self) -> Collection[str]:
         """Return the zones to watch; empty while another instance may be writing."""
 
+    def polled_zones(self) -> Collection[str]:
+        """Return `zones`, also during a lapse of the lease. Use this only for queries."""
+
     def report_changed(self, zones: Collection[str]) -> None:
         """Report that ``zones`` may have changed since they were last read or written."""
 

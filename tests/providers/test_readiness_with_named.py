@@ -38,6 +38,8 @@ class FakeZoneListener:
     def zones(self) -> Collection[str]:
         return [ZONE]
 
+    polled_zones = zones
+
     def report_changed(self, zones: Collection[str]) -> None:
         for zone in zones:
             self._send_channel.send_nowait(zone)

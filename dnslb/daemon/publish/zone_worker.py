@@ -745,7 +745,10 @@ class ZoneChangeForwarder:
         self._is_alerting = False
 
     def zones(self) -> Collection[str]:
-        if not self._may_read():
+        return self.polled_zones() if self._may_read() else ()
+
+    def polled_zones(self) -> Collection[str]:
+        if not (self._may_read() or self._status.value.is_writer):
             return ()
         zones = self._status.value.zones
         if not self._provider:

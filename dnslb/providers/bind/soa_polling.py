@@ -192,7 +192,7 @@ class SoaPoller:
         """Discard all state after a server switch, and have every zone read again."""
         self._zones_by_name.clear()
         if self._change_listener is not None:
-            self._change_listener.report_changed(self._change_listener.zones())
+            self._change_listener.report_changed(self._change_listener.polled_zones())
 
     async def record_baseline(self, zone: str, names: Collection[str]) -> None:
         """Record the zone's serial before a read, so that any later change is detected.
@@ -232,13 +232,16 @@ class SoaPoller:
         return None if is_stale or records.rtypes.keys() != set(names) else records
 
     async def run(self, listener: ZoneChangeListener) -> None:
-        """Poll the zones and report changes and outages to ``listener``, until cancelled."""
+        """Poll the zones and report changes and outages to ``listener``, until cancelled.
+
+        A round without zones ends an outage, so polling continues through a lapse of the lease.
+        """
         self._change_listener = listener
         failure_count = 0
         last_response_mono = self._clock.now().mono
         while True:
             start_mono = self._clock.now().mono
-            self._set_zones(listener.zones())
+            self._set_zones(listener.polled_zones())
             try:
                 await self._poll_round(listener)
                 failure_count = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Collection
+from dataclasses import replace
 
 import dns.message
 import dns.rcode
@@ -14,12 +15,14 @@ import trio
 import trio.testing
 from hypothesis import given, strategies as st
 
+from dnslb.daemon.publish.zone_worker import SERVER_SILENT, ZoneChangeForwarder
 from dnslb.errors import ProviderError
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import Takeover
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name
+from dnslb.net.watchable import Watchable
 from dnslb.providers.bind import soa_polling as watch_module
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer
@@ -32,6 +35,8 @@ from dnslb.providers.bind.soa_polling import (
     WatchedZone,
     parse_soa_response,
 )
+from tests.doubles.operations import make_status
+from tests.providers.alert_recorder import AlertRecorder
 from tests.providers.bind.harness import (
     API,
     TOKEN,
@@ -58,6 +63,9 @@ class FakeZoneListener:
         self.outage_error: ProviderError | None = None
 
     def zones(self) -> list[str]:
+        return [ZONE]
+
+    def polled_zones(self) -> list[str]:
         self.round_count += 1
         return [ZONE]
 
@@ -215,6 +223,27 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
     client.update_limiter.release_on_behalf_of(0)
     await trio.sleep(0.2)
     assert len(query_times) == 1
+
+
+async def test_outage_alert_outlasts_lapses_of_the_lease_but_not_a_handover(
+    mock_time: None, nursery: trio.Nursery
+) -> None:
+    async def refuse_connection(host: str, port: int) -> trio.abc.Stream:
+        raise ConnectionRefusedError
+
+    has_lease, alerts = Watchable(True), AlertRecorder()
+    status = Watchable(replace(make_status(), is_writer=True))
+    forwarder = ZoneChangeForwarder(status, lambda: has_lease.value, [].append, alerts)
+    client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=refuse_connection)
+    nursery.start_soon(SoaPoller(client, Clock()).run, forwarder)
+    for index in range(6):
+        has_lease.set(index % 2 == 0)
+        await trio.sleep(6)
+        assert [kind for kind, _ in alerts.alerts_by_key] == [SERVER_SILENT] * (index > 0)
+    assert not forwarder.zones(), "a provider may reload these, which needs the lease"
+    status.set(replace(status.value, is_writer=False))
+    await trio.sleep(6)
+    assert not alerts.alerts_by_key
 
 
 # ------------------------------------------------------------------------------ which are ours
