@@ -114,6 +114,7 @@ class EndpointDiscovery:
             self._alerts,
             report_targets,
             resolver,
+            get_down_addresses,
             self._kubeconfigs,
             report_readable,
             released,
@@ -175,6 +176,7 @@ class EndpointDiscovery:
         elif self.targets != self._targets_at_lease_loss:
             self._ip_lookups = {}
             self._srv_lookups = {}
+            self._name_discovery.forget_lookups()
         self._update_watched_sources()
 
     def _update_watched_sources(self) -> None:

@@ -21,10 +21,16 @@ class NameDiscoveryHarness:
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = ControllerSim(settings()).start().status
         self.discovery = EndpointDiscovery(
-            Clock(), self._alerts, self._on_discovered, lambda: self, kubeconfig=kubeconfig
+            Clock(),
+            self._alerts,
+            self._on_discovered,
+            lambda: self,
+            lambda name: self.down_addresses_by_name.get(name, ()),
+            kubeconfig=kubeconfig,
         )
         self.configure(*tables)
         self.reports = []
+        self.down_addresses_by_name = {}
         self.stores_reports = True
         # The addresses of each host name. A string fails the lookup, and None never returns.
         self.lookup_results_by_host = {}

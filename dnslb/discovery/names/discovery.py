@@ -8,7 +8,7 @@ report repeats those changes. So whichever reports get stored, no name or room i
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -22,12 +22,14 @@ from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.names.alerts import Problems, explain_refusals
 from dnslb.discovery.names.capacity import ReleasedRRsets
 from dnslb.discovery.names.gaps import find_gaps
+from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.lookups import HostLookup
 from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.discovery.names.reader import NameReader
 from dnslb.discovery.names.sources import POLL_INTERVAL_S, KubernetesNameSource, NameSource
 from dnslb.model.balancers.discovered_names import DECLARED, SourceGaps, stored_namespace, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Reservation
 from dnslb.model.views.status import AlertFacts, Status
@@ -58,6 +60,7 @@ class NameDiscovery:
         alerts: Alerts,
         report_targets: Callable[[DiscoveredTargets], None],
         get_resolver: Callable[[], Resolver],
+        get_down_addresses: Callable[[str], Collection[str]],
         kubeconfigs: KubeconfigSelector,
         report_readable_sources: Callable[[tuple[str, ...]], None],
         get_released: Callable[[], ReleasedRRsets],
@@ -74,7 +77,9 @@ class NameDiscovery:
         self._alerts = alerts
         self._report_targets = report_targets
         self._change_signal: Watchable[None] = Watchable(None)
-        self._make_reader = partial(NameReader, clock, get_resolver, kubeconfigs, self._on_change)
+        self._get_down_addresses = get_down_addresses
+        self._trackers = HostTrackers(get_resolver, clock, self._is_down)
+        self._make_reader = partial(NameReader, clock, self._trackers, kubeconfigs, self._on_change)
         self._settings: Settings | None = None
         self._targets: DiscoveredTargets = {}
         self._reservations: Mapping[str, Reservation] = {}
@@ -118,11 +123,23 @@ class NameDiscovery:
         return OwnershipEvidence(reserved, self._published_by_name if reads_dns else None)
 
     def set_leading(self, is_leader: bool) -> None:
-        """Start or stop reading. Nothing that was read is kept for a later term."""
+        """Start or stop reading. Only the responses to lookups are kept for a later term."""
         self._term_scope.cancel()
         self._reader = None
         self._is_leader.set(is_leader)
         self._alert({})
+
+    def forget_lookups(self) -> None:
+        """Discard the responses of earlier terms. Call this only before reading starts."""
+        self._trackers.clear()
+
+    def _is_down(self, name: str, address: str) -> bool:
+        """Return whether an address is unhealthy in a discovered name, at all of its providers."""
+        table = table_of(name, self._settings.name_tables) if self._settings else None
+        return table is not None and all(
+            address in self._get_down_addresses(name + lb.name.removeprefix(plain_name(lb.name)))
+            for lb in table.templates
+        )
 
     def explain_refusals(self, name: str) -> list[str]:
         """Explain the declarations of a name that are not in effect. Only the leader knows them."""

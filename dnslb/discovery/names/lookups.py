@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from functools import partial
 
 import trio
 
+from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.sources import POLL_INTERVAL_S
-from dnslb.model.balancers.discovered_names import stored_names
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.net.clock import Clock
-from dnslb.net.dns.name_watcher import RecordTracker, Resolver
+from dnslb.net.dns.name_watcher import RecordTracker
 
 CONCURRENT_LOOKUPS_MAX = 20
 TEAM_LOOKUPS_MAX = CONCURRENT_LOOKUPS_MAX // 2
@@ -85,10 +84,8 @@ class HostLookup:
 class HostLookups:
     """One lookup for each host name that a team needs."""
 
-    def __init__(
-        self, get_resolver: Callable[[], Resolver], clock: Clock, on_change: Callable[[], None]
-    ) -> None:
-        self._get_resolver = get_resolver
+    def __init__(self, trackers: HostTrackers, clock: Clock, on_change: Callable[[], None]) -> None:
+        self._trackers = trackers
         self._clock = clock
         self._on_change = on_change
         self._slots = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
@@ -106,19 +103,12 @@ class HostLookups:
         queue_by_name: dict[str, _TeamQueue] = {}
         for team in sorted(names_by_team, key=lambda team: -len(set(names_by_team[team]))):
             queue_by_name |= dict.fromkeys(names_by_team[team], self._queues[team])
-        stored_addresses: dict[str, list[str]] = {}
-        if queue_by_name.keys() - self.by_name.keys():
-            for _, targets in stored_names(stored_targets):
-                for target in targets:
-                    stored_addresses.setdefault(target.name, []).append(target.host)
+        self._trackers.update(queue_by_name.keys(), stored_targets)
         old_lookups = self.by_name
         self.by_name = {}
         for name, queue in queue_by_name.items():
-            known_addresses = stored_addresses.get(name.rstrip("."), ())
-            self.by_name[name] = old_lookups.get(name) or self._open(name, queue, known_addresses)
+            self.by_name[name] = old_lookups.get(name) or self._open(name, queue)
             self.by_name[name].move_to(queue)
 
-    def _open(self, name: str, queue: _TeamQueue, known_addresses: Iterable[str]) -> HostLookup:
-        look_up = partial(self._get_resolver().find_addresses, name)
-        tracker = RecordTracker(look_up, known_addresses, self._clock)
-        return HostLookup(tracker, queue, self._clock, self._on_change)
+    def _open(self, name: str, queue: _TeamQueue) -> HostLookup:
+        return HostLookup(self._trackers.tracker_of(name), queue, self._clock, self._on_change)

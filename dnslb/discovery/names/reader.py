@@ -17,6 +17,7 @@ from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.discovery.names.admission import Declarations, TableAdmission
 from dnslb.discovery.names.alerts import Problems, refusal_problems, unreadable_problem
 from dnslb.discovery.names.capacity import NameCapacityTracker, ReleasedRRsets
+from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.lookups import HostLookup, HostLookups
 from dnslb.discovery.names.object_index import Readings
 from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence
@@ -74,13 +75,13 @@ class NameReader:
     def __init__(
         self,
         clock: Clock,
-        get_resolver: Callable[[], Resolver],
+        trackers: HostTrackers,
         kubeconfigs: KubeconfigSelector,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._open = partial(open_source, kubeconfigs=kubeconfigs, on_change=on_change)
         self._sources: dict[str, NameSource] = {}
-        self._lookups = HostLookups(get_resolver, clock, on_change)
+        self._lookups = HostLookups(trackers, clock, on_change)
         self._admissions = _Admissions(Settings())
         self._refusals_by_domain: dict[str, list[Refusal]] = {}
         # The alerts about `refusals`, and the note on capacity that they contain.
@@ -326,7 +327,8 @@ async def read_names_once(
     released_rrsets: ReleasedRRsets = None,
 ) -> tuple[DiscoveredTargets, list[SourceProblem]]:
     """Return the names that a new installation would store, and all problems, for ``check``."""
-    reader = NameReader(Clock(), get_resolver, kubeconfigs)
+    clock = Clock()
+    reader = NameReader(clock, HostTrackers(get_resolver, clock), kubeconfigs)
     read_watchers = set[object]()
     while True:
         targets_by_key = await reader.read_changes(settings, {}, released_rrsets)

@@ -16,6 +16,7 @@ from dnslb.discovery.file_sd.targets import read_targets
 from dnslb.discovery.leader_alerts import LINGER_S
 from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
+from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.discovered_names import DECLARED, UNDECLARED
 from dnslb.model.balancers.merge_discovered_endpoints import Target
@@ -216,6 +217,59 @@ async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addre
         assert len(leader.reports) == 1
 
 
+@pytest.mark.parametrize("disturbance", ["lapse", "unreadable source"])
+async def test_address_that_a_host_name_lost_expires_despite(
+    autojump_clock, names_file, disturbance
+):
+    group = target_group("web", "lb.example.")
+    names_file.write(group)
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"lb.example.": (IP_A, IP_B)}
+    async with leader.run_as_leader():
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A, IP_B]})
+        leader.lookup_results_by_host = {"lb.example.": (IP_B,)}
+        for _ in range(15):
+            if disturbance == "lapse":
+                leader.discovery.set_leading(False)
+                await trio.sleep(1)
+                leader.discovery.set_leading(True)
+            else:
+                await names_file.change(text="{")
+                await names_file.change(group)
+            await trio.sleep(6)
+        assert leader.addresses_by_label == {"web": [IP_B]}
+
+
+async def test_lookups_start_from_what_another_leader_has_stored(autojump_clock, names_file):
+    names_file.write(target_group("web", "lb.example."))
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"lb.example.": (IP_A,)}
+    async with leader.run_as_leader():
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A]})
+        leader.discovery.set_leading(False)
+        ((key, rows),) = leader.discovery.targets.items()
+        leader.store({key: tuple(row._replace(host=IP_B) if row.host else row for row in rows)})
+        leader.lookup_results_by_host = {"lb.example.": "timed out"}
+        leader.discovery.set_leading(True)
+        await trio.sleep(10)
+        assert leader.addresses_by_label == {"web": [IP_B]}
+
+
+@pytest.mark.parametrize("failing_labels", [("web", "api"), ("web",)])
+async def test_address_that_fails_in_every_name_leaves_after_three_responses_without_it(
+    autojump_clock, names_file, failing_labels
+):
+    names_file.write(target_group("web", "lb.example."), target_group("api", "lb.example."))
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"lb.example.": (IP_A, IP_B)}
+    leader.down_addresses_by_name = {f"{label}.{DOMAIN}": {IP_A} for label in failing_labels}
+    async with leader.run_as_leader():
+        await leader.wait_until(lambda: leader.addresses_by_label.get("web") == [IP_A, IP_B])
+        leader.lookup_results_by_host = {"lb.example.": (IP_B,)}
+        await trio.sleep(17)
+        assert (IP_A in leader.addresses_by_label["web"]) == ("api" not in failing_labels)
+
+
 async def test_alert_outlasts_a_lapse_of_the_lease(autojump_clock, names_file):
     async with make_leader(names_file).run_as_leader() as leader:
         await leader.wait_until(leader.alert_texts)
@@ -370,7 +424,8 @@ async def test_pending_lookup_delays_deletions_only_if_it_may_bring_a_name_back(
     settings = Settings((), name_tables=(make_name_table(str(names_file.path)),))
     stored = {f"{UNDECLARED}{undeclared_label}.{DOMAIN}": (Target("", path="1", name=DOMAIN),)}
     resolver = NameDiscoveryHarness([])
-    reader = name_reader.NameReader(Clock(), lambda: resolver, KubeconfigSelector(None))
+    trackers = HostTrackers(lambda: resolver, Clock())
+    reader = name_reader.NameReader(Clock(), trackers, KubeconfigSelector(None))
     await reader.read_changes(settings, stored)
     (source,) = reader.watchers
     await source.read_once()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.lookups import CONCURRENT_LOOKUPS_MAX, HostLookups
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
@@ -33,7 +34,7 @@ async def test_lookup_waits_for_at_most_one_turn(
     autojump_clock, silent_team_count, wait_s, is_name_shared
 ):
     resolver = PartlySilentResolver()
-    lookups = HostLookups(lambda: resolver, Clock(), lambda: None)
+    lookups = HostLookups(HostTrackers(lambda: resolver, Clock()), Clock(), lambda: None)
     names_by_team = {
         f"t{team}": [f"n{i}.t{team}.example." for i in range(60)]
         for team in range(silent_team_count)
