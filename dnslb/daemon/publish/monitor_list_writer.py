@@ -2,12 +2,14 @@
 
 Only the leader writes it, through the same write gate as DNS, with no wait between the gate's check
 and the first byte (`safety.md` 3.6). If another program keeps replacing the list, rewrites back
-off, because every change makes all agents restart their checks.
+off, because every change makes all agents restart their checks. That back-off and the alerts
+outlast a reload, a change of the list and a lapse of the lease.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import random
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +20,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.publish.zone_worker import WriteGate
 from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
@@ -70,7 +73,15 @@ class MonitorListWorker:
         self._publish_request: PublishMonitorList | None = None
         self._change_event = trio.Event()
         self._publish_scope: trio.CancelScope | None = None
-        self._write_times: deque[float] = deque(maxlen=WRITE_HISTORY_MAX)
+        self._is_writer = False
+        # The number of consecutive failed attempts, with whichever list.
+        self._failure_count = 0
+        # The list that this instance last left in the store; None if a write may have replaced it.
+        self._stored_list: MonitorList | None = None
+        # Whether another program has replaced that list, and it has not been restored yet.
+        self._is_overwritten = False
+        self._rewrite_times: deque[float] = deque(maxlen=WRITE_HISTORY_MAX)
+        self._rewrite_due_mono = -math.inf
 
     def publish_nowait(self, request: PublishMonitorList) -> None:
         """Set the monitor list to keep in the store, and cancel any write of an older list.
@@ -82,6 +93,15 @@ class MonitorListWorker:
         if self._publish_scope is not None:
             self._publish_scope.cancel()
 
+    def set_writer(self, is_writer: bool) -> None:
+        """Follow `Status.is_writer`. The next writer raises its own alerts."""
+        if self._is_writer and not is_writer:
+            self._end_failures()
+            self._end_conflict()
+            self._stored_list = None
+            self._is_overwritten = False
+        self._is_writer = is_writer
+
     async def run(self) -> None:
         """Maintain the monitor list until cancelled."""
         while True:
@@ -92,41 +112,39 @@ class MonitorListWorker:
                     await self._keep_published(request, request.token)
                 self._publish_scope = None
             else:
-                self._alerts.clear(WRITE_FAILED_ALERT_KIND)
-                self._alerts.clear(CONFLICT_ALERT_KIND)
                 await self._change_event.wait()
 
     async def _keep_published(self, request: PublishMonitorList, token: FencingToken) -> None:
-        failure_count = 0
-        self._write_times.clear()
         while True:
-            if not failure_count:
+            if not (self._failure_count or self._is_overwritten):
                 await self._wait_for_drift(request)
-            await trio.sleep(self._conflict_delay_s())
+                self._is_overwritten = request.monitors == self._stored_list
+            if self._is_overwritten:
+                await trio.sleep_until(self._rewrite_due_mono)
             try:
-                if await self._write_if_changed(request, token):
-                    self._count_write()
+                is_stored = await self._write_if_changed(request, token)
             except SourceError as error:
-                failure_count += 1
+                self._failure_count += 1
                 self._report_failure(error)
-                await trio.sleep(_FAILURE_BACKOFF.delay_s(failure_count, self._get_jitter()))
-            else:
-                failure_count = 0
-                self._alerts.clear(WRITE_FAILED_ALERT_KIND)
-                await trio.sleep(_WRITE_PAUSE_S)
+                await trio.sleep(_FAILURE_BACKOFF.delay_s(self._failure_count, self._get_jitter()))
+                continue
+            if is_stored:
+                self._stored_list = request.monitors
+                self._is_overwritten = False
+                self._end_failures()
+            await trio.sleep(_WRITE_PAUSE_S)
 
     async def _wait_for_drift(self, request: PublishMonitorList) -> None:
-        if self._write_times:
-            with trio.move_on_after(CONFLICT_WINDOW_S):
+        if self._rewrite_times:
+            with trio.move_on_at(self._rewrite_times[-1] + CONFLICT_WINDOW_S):
                 await self._store.wait_differs(request.monitors)
                 return
-            self._write_times.clear()
-            self._alerts.clear(CONFLICT_ALERT_KIND)
+            self._end_conflict()
         await self._store.wait_differs(request.monitors)
 
     async def _write_if_changed(self, request: PublishMonitorList, token: FencingToken) -> bool:
         """Write the monitor list if it differs from the stored list and this instance may write;
-        return whether it was written.
+        return whether the store is now known to have it.
         """
         if self._write_gate.token_refusal_reason(token) is not None:
             return False
@@ -137,24 +155,30 @@ class MonitorListWorker:
             raise SourceError(
                 f"reading the current list from etcd took longer than {PREPARE_TIMEOUT_S:g} s"
             )
-        if prepared_write is None or self._write_gate.token_refusal_reason(token) is not None:
+        if prepared_write is None:
+            return True
+        if self._write_gate.token_refusal_reason(token) is not None:
             return False
+        self._stored_list = None
         start_mono = self._clock.now().mono
         with self._write_gate.write_scope(token, SEND_TIMEOUT_S):
             await prepared_write.send()
             self._observe_duration_s(self._clock.now().mono - start_mono)
             log.info("the agents' list of health checks was written to etcd")
+            if self._is_overwritten:
+                self._count_rewrite()
             return True
         raise SourceError("the write was interrupted, so etcd may or may not have the new list")
 
     # --------------------------------------------------------------------------------- a rival
 
-    def _count_write(self) -> None:
+    def _count_rewrite(self) -> None:
         now_mono = self._clock.now().mono
-        self._write_times.append(now_mono)
-        while self._write_times[0] < now_mono - CONFLICT_WINDOW_S:
-            self._write_times.popleft()
-        if len(self._write_times) >= CONFLICT_WRITES_MIN:
+        self._rewrite_times.append(now_mono)
+        while self._rewrite_times[0] < now_mono - CONFLICT_WINDOW_S:
+            self._rewrite_times.popleft()
+        if (count := len(self._rewrite_times) - CONFLICT_WRITES_MIN + 1) > 0:
+            self._rewrite_due_mono = now_mono + _CONFLICT_BACKOFF.delay_s(count, self._get_jitter())
             message = (
                 "another program keeps overwriting the agents' list of health checks in etcd, "
                 "so agents may check the wrong endpoints; dnslb restores the list within "
@@ -166,9 +190,14 @@ class MonitorListWorker:
             )
             self._alerts.put("warning", CONFLICT_ALERT_KIND, "monitors", message, next_step)
 
-    def _conflict_delay_s(self) -> float:
-        count = len(self._write_times) - CONFLICT_WRITES_MIN + 1
-        return _CONFLICT_BACKOFF.delay_s(count, self._get_jitter()) if count > 0 else 0.0
+    def _end_conflict(self) -> None:
+        self._rewrite_times.clear()
+        self._rewrite_due_mono = -math.inf
+        self._alerts.clear(CONFLICT_ALERT_KIND)
+
+    def _end_failures(self) -> None:
+        self._failure_count = 0
+        self._alerts.clear(WRITE_FAILED_ALERT_KIND)
 
     def _report_failure(self, error: SourceError) -> None:
         self._on_error()

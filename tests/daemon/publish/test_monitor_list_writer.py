@@ -6,12 +6,15 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
+import pytest
 import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.publish.monitor_list_writer import (
     CONFLICT_ALERT_KIND,
+    CONFLICT_WINDOW_S,
+    CONFLICT_WRITES_MIN,
     SEND_TIMEOUT_S,
     WRITE_FAILED_ALERT_KIND,
     MonitorListWorker,
@@ -59,6 +62,7 @@ async def running_list_writer(closed_reason: str | None = None) -> AsyncIterator
     gate.set_lease(lease())
     alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
     worker = MonitorListWorker(store, gate, clock, alerts, jitter=lambda: 0.5)
+    worker.set_writer(True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(worker.run)
         yield ListWriterHarness(store, gate, clock, alerts, worker)
@@ -195,13 +199,70 @@ async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClo
         assert harness.store.stored_list.value == OUR_LIST
 
 
-async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> None:
+async def provoke_conflict(harness: ListWriterHarness) -> None:
+    harness.submit_list()
+    for _ in range(CONFLICT_WRITES_MIN):
+        await trio.sleep(1)
+        harness.store.stored_list.set(FOREIGN_LIST)
+    await trio.sleep(1)
+    assert list(harness.alert_texts_by_kind) == [CONFLICT_ALERT_KIND]
+
+
+async def test_alerts_outlast_a_lapse_of_the_lease_but_not_a_handover(
+    autojump_clock: MockClock,
+) -> None:
     async with running_list_writer() as harness:
+        await provoke_conflict(harness)
         harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
-        harness.submit_list()
+        harness.submit_list(NEWER_LIST)
         await trio.sleep(2)
-        assert WRITE_FAILED_ALERT_KIND in harness.alert_texts_by_kind
         harness.gate.set_lease(None)
+        await trio.sleep(10)
         harness.submit_list(term=None)
+        await trio.sleep(10)
+        assert set(harness.alert_texts_by_kind) == {CONFLICT_ALERT_KIND, WRITE_FAILED_ALERT_KIND}
+        harness.worker.set_writer(False)
+        assert harness.alert_texts_by_kind == {}
+
+
+@pytest.mark.parametrize("disturbance", ["reload", "new list", "lapse"])
+async def test_backoff_from_a_competing_writer_outlasts(
+    autojump_clock: MockClock, disturbance: str
+) -> None:
+    async with running_list_writer() as harness:
+        for index in range(300):
+            if disturbance == "lapse":
+                harness.submit_list(term=None)
+                await trio.sleep(0.1)
+            harness.submit_list(NEWER_LIST if disturbance == "new list" and index % 2 else OUR_LIST)
+            await trio.sleep(1)
+            harness.store.stored_list.set(FOREIGN_LIST)
+            await trio.sleep(1)
+        assert len(harness.store.sent_lists) < 20
+        assert list(harness.alert_texts_by_kind) == [CONFLICT_ALERT_KIND]
+
+
+async def test_own_changes_are_not_delayed_and_do_not_prolong_the_conflict_alert(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_list_writer() as harness:
+        await provoke_conflict(harness)
+        for monitors in (NEWER_LIST, OUR_LIST) * 5:
+            harness.submit_list(monitors)
+            await trio.sleep(0.1)
+            assert harness.store.stored_list.value == monitors
+            await trio.sleep(CONFLICT_WINDOW_S / 10)
+        assert harness.alert_texts_by_kind == {}
+
+
+async def test_failure_alert_resolves_when_the_list_is_reverted(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.submit_list()
+        await trio.sleep(1)
+        harness.store.send_errors.extend(SourceError("etcd is full") for _ in range(20))
+        harness.submit_list(NEWER_LIST)
+        await trio.sleep(1)
+        assert WRITE_FAILED_ALERT_KIND in harness.alert_texts_by_kind
+        harness.submit_list()
         await trio.sleep(1)
         assert harness.alert_texts_by_kind == {}
