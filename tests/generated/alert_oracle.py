@@ -114,7 +114,7 @@ class AlertOracle:
                 if problem in self._noticed_problems:
                     continue
                 due_at = self._due_time(copy, timer, certain_at, limit_s)
-                due_at = max(due_at, self._observable_from(problem, limit_s))
+                due_at = max(due_at, self._observable_from(problem, timer, due_at, limit_s))
                 if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
@@ -197,7 +197,9 @@ class AlertOracle:
             due_at = max(due_at, oracle.leader_replaced_at)
         return due_at
 
-    def _observable_from(self, problem: OverdueProblem, limit_s: float) -> float:
+    def _observable_from(
+        self, problem: OverdueProblem, timer: _ProblemTimer, due_at: float, limit_s: float
+    ) -> float:
         """Return when a process has the votes or responses that it needs to report a problem."""
         oracle = self._oracle
         copy = problem.copy
@@ -209,6 +211,10 @@ class AlertOracle:
         if problem in self._unconfirmed_problems:
             voted_at = max(voted_at, restarted_at, oracle.expectations.ready_from) + FIRST_CHECKS_S
         leading_from = max(oracle.writable_from(copy, is_urgent=False), oracle.lease_lapsed_until)
+        if timer.reported_at == NEVER:  # Further leaders and lapses do not postpone the alert.
+            takeover_s = oracle.write_times_for(copy, is_urgent=False).takeover_s
+            latest_at = max(due_at, voted_at) + LEADER_WAIT_S_MAX + takeover_s
+            leading_from = min(leading_from, latest_at)
         if problem.kind == "disputed":  # Row: "no majority, or inconclusive checks".
             return max(
                 restarted_at + FIRST_CHECKS_S, leading_from, copy.balancer.blind_spots.all.end

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
+from tests.generated.blind_spots import Periods
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.obstacles import Obstacle, ObstacleTracker
@@ -32,6 +33,11 @@ STALE_WRITE_S = 12
 """How long a write may be under way after the facts that caused it have changed.
 
 Row: "other work at the provider".
+"""
+WRITE_ATTEMPT_COUNT = 3
+"""A disturbance can cut off a write, so a change may take this many write times between them.
+
+Row: "no instance holds the lease".
 """
 HANDOVER_S = 45
 """Row: "only the leader cannot reach the provider"."""
@@ -79,6 +85,10 @@ class RecordHistory:
     """Until when dnslb has had the time to learn the outcome of its writes."""
     ideal_since: float = NEVER
     """Since when the name has had exactly the records that it should have."""
+    interruptions_by_urgency: dict[bool, Periods] = field(
+        default_factory=lambda: {False: Periods(), True: Periods()}
+    )
+    """When dnslb may have lacked the lease, a read or the votes for a change of the name."""
 
 
 class Oracle:
@@ -340,6 +350,22 @@ class Oracle:
         regained_at = self.lease_regained_at(copy, is_urgent=is_urgent)
         return max(regained_at, copy.balancer.blind_spots.all.end)
 
+    def _changeable_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
+        """Return when the latest start, election or disturbance stops delaying a change."""
+        name = copy.name
+        first_check_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
+        if name.standby and name.empty_source and not self.served_values(copy)[0]:
+            first_check_s += PRIMARY_WAIT_S
+        known_from = max(self.writable_from(copy, is_urgent=is_urgent), copy.balancer.added_at)
+        return max(known_from + first_check_s, self._undisturbed_from(copy, is_urgent=is_urgent))
+
+    def _record_unchangeable_time(self, copy: ProviderCopy) -> None:
+        now = self.ground_truth.now()
+        for is_urgent, periods in self.history(copy).interruptions_by_urgency.items():
+            changeable_from = self._changeable_from(copy, is_urgent=is_urgent)
+            if changeable_from > self._judged_at:
+                periods.add(self._judged_at, min(now, changeable_from))
+
     # ---------------------------------------------------------------------------------- obstacles
 
     def _has_unconfirmed_failure(self, copy: ProviderCopy, published_values: set[str]) -> bool:
@@ -500,6 +526,7 @@ class Oracle:
             self._record_obstacles(copy, bounds, values)
             self._record_interruptions(copy, bounds, values)
             history = self.history(copy)
+            self._record_unchangeable_time(copy)
             if _is_ideal(copy, values, bounds):
                 history.ideal_since = min(history.ideal_since, self.ground_truth.now())
                 continue
@@ -585,14 +612,10 @@ class Oracle:
             self.obstacle_tracker.exemptions_by_copy[copy],
         )
         is_urgent = rule == "stuck" and self._is_urgent(copy, value)
-        first_check_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
-        if name.standby and name.empty_source and history.empty_at == self.ground_truth.now():
-            first_check_s += PRIMARY_WAIT_S
         start_times = [
+            0,
             due_from,
-            max(self.writable_from(copy, is_urgent=is_urgent), copy.balancer.added_at)
-            + first_check_s,
-            self._undisturbed_from(copy, is_urgent=is_urgent),
+            copy.balancer.added_at,
             exemptions.blocked_until,
             # An address leaves after its replacement has been accepted, perhaps in another write.
             history.excused_at_by_address.get(value, LONG_AGO),
@@ -620,7 +643,14 @@ class Oracle:
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
         if rule == "missing":
             write_s += self._search_for_refusals_s(copy)
-        return max(start_times) + write_s + handover_s + self.extra_tolerance_s
+        start_time = max(start_times)
+        changeable_from = self._changeable_from(copy, is_urgent=is_urgent)
+        allowed_s = write_s + handover_s + self.extra_tolerance_s
+        interruptions = history.interruptions_by_urgency[is_urgent]
+        return min(
+            max(start_time, changeable_from) + allowed_s,
+            interruptions.after_total(start_time, WRITE_ATTEMPT_COUNT * allowed_s),
+        )
 
     def _search_for_refusals_s(self, copy: ProviderCopy) -> float:
         """Return how long dnslb may need to single out the refused addresses in a name's zone."""
