@@ -44,7 +44,7 @@ class StandaloneAgentRunner:
     def reconcile_agents(self, nursery: trio.Nursery) -> None:
         """Start and stop agents. They run even before the first member does."""
         for name in self._agent_names:
-            if name in self._truth.stopped_agents:
+            if name in self._truth.stopped_agents or self._truth.are_agents_restarting:
                 if name in self._scopes_by_agent:
                     self._scopes_by_agent.pop(name).cancel()
             elif name not in self._scopes_by_agent:

@@ -14,7 +14,7 @@ import trio
 
 from tests.generated.blind_spots import Cause
 from tests.generated.declarations import entries_by_kind
-from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, SOURCE_LAG_S
+from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, REPORT_MAX_AGE_S, SOURCE_LAG_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer
 from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import HTTP_CHECKS, Step
@@ -171,6 +171,22 @@ class Disturbances:
         self._truth.are_agents_lost = True
         await trio.sleep(OUTAGE_S)
         self._truth.are_agents_lost = False
+
+    async def _strike_reports(self) -> None:
+        """Restart all standalone agents, at once or after their reports have expired."""
+        truth = self._truth
+        lost_s = self._random.choice([OUTAGE_S, REPORT_MAX_AGE_S + 5])
+        back_at = truth.now() + lost_s
+        truth.are_agents_restarting = True
+        await self._runner.installation.apply_truth()
+        while truth.now() < back_at:
+            self._expectations.on_agents_reconnect()
+            if lost_s > REPORT_MAX_AGE_S:
+                self._oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.FEW_AGENTS)
+            await self._runner.tick()
+        truth.are_agents_restarting = False
+        await self._runner.installation.apply_truth()
+        self._expectations.on_agents_reconnect()
 
     async def _strike_disk(self) -> None:
         """Fill the disk again after a cleanup. dnslb has had the time to reserve what it needs."""

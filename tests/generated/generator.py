@@ -391,6 +391,8 @@ class _ScenarioGenerator:
         weights = {"kill": 2, "pause": 0.7, "stall": 0.7, "clock": 0.5, "agents": 1}
         if self.member_count > 1:
             weights |= {"pause": 4, "transfer": 3, "clock": 1.5}
+        if self.agent_count:
+            weights["reports"] = 3
         if not self.lease_s:  # With a Lease, the state is in a ConfigMap.
             weights["disk"] = 1.5
         has_own_check = name.check not in (*AUTO_CHECKS, "exec", "none")

@@ -173,6 +173,8 @@ class GroundTruth:
         """Each agent that cannot reach a server, with that server."""
         self.are_agents_lost = False
         """Whether every check is inconclusive, for too short a time to change the expectations."""
+        self.are_agents_restarting = False
+        """Whether a disturbance has stopped all standalone agents, which is a blind spot."""
         self.write_requested_at: defaultdict[Provider, float] = defaultdict(lambda: LONG_AGO)
         """When each provider last got a write."""
         self._site_revision = 0
