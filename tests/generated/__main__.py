@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import gc
-import os
 import shlex
 import signal
 import sys
@@ -20,26 +19,12 @@ from collections.abc import Iterator
 
 from tests.generated import processes, simulation
 from tests.generated.generator import generate_scenario
+from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
 from tests.generated.oracle import Violation
 from tests.generated.past_bugs import REGRESSION_SCENARIOS
 from tests.generated.scenario import Scenario, parse_scenario
 from tests.generated.shrink import shrink_scenario
 
-ENV_OVERRIDES = {
-    "PYTHONHASHSEED": "0",  # The order of sets decides the order in which some tasks start.
-    "AWS_ACCESS_KEY_ID": "AKIDEXAMPLE",
-    "AWS_SECRET_ACCESS_KEY": "not-a-real-key",
-    "AWS_EC2_METADATA_DISABLED": "true",
-    "AWS_CONFIG_FILE": os.devnull,
-    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-}
-INHERITED_ENV_VARS = (
-    "PATH",
-    "PYTHONPATH",
-    "PYTHONPYCACHEPREFIX",
-    "PYTHONDONTWRITEBYTECODE",
-    "TMPDIR",
-)
 CPU_S_MAX = 240
 """The limit for one scenario. A loop that never waits would stop simulated time for ever."""
 
@@ -75,11 +60,6 @@ def find_violation(
     return None
 
 
-def _forbid_real_io(event: str, arguments: tuple[object, ...]) -> None:
-    if event in ("socket.connect", "socket.sendto", "subprocess.Popen"):
-        raise AssertionError(f"the simulation has no stand-in for {event}{arguments}")
-
-
 def _abort_busy_loop(*_: object) -> None:
     raise TimeoutError(f"the scenario used more than {CPU_S_MAX} s of CPU time")
 
@@ -97,15 +77,11 @@ def main() -> int:
     )
     parser.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
-    if any(os.environ.get(name) != value for name, value in ENV_OVERRIDES.items()):
-        inherited_vars = {
-            name: os.environ[name] for name in INHERITED_ENV_VARS if name in os.environ
-        }
-        os.execve(sys.executable, sys.orig_argv, inherited_vars | ENV_OVERRIDES)
+    restart_in_fixed_environment()
     if options.real:
         processes.enter_network_namespace()
     else:
-        sys.addaudithook(_forbid_real_io)
+        sys.addaudithook(forbid_real_io)
     signal.signal(signal.SIGVTALRM, _abort_busy_loop)
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)

@@ -1,4 +1,4 @@
-"""Reverts one fix for the failover guarantee at a time; its scenario must then find the bug.
+"""Reverts one fix for the guarantee at a time; a past bug and a seed must then both find the bug.
 
 Run it in a process of its own: `python -m tests.generated.clock_mutations`.
 """
@@ -9,12 +9,14 @@ import sys
 from collections.abc import Iterator, Mapping
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.health.failure_clocks import FailureClocks
+from dnslb.decide.health.failure_clocks import FailureClock, FailureClocks
 from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import Lease
+from tests.generated.generator import generate_scenario
+from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
 from tests.generated.page_mutations import Mutation, count_undetected
 from tests.generated.past_bugs import REGRESSION_SCENARIOS
 
@@ -28,6 +30,15 @@ def _forget_failures(
 ) -> Iterator[None]:
     clocks._by_name.clear()
     yield
+
+
+def _ignore_stored_failure(stored: object, now: Now) -> FailureClock:
+    return FailureClock(now.mono, now.wall)
+
+
+def _reset_instead_of_pausing(clock: FailureClock, now: Now) -> None:
+    clock.counted_s = 0.0
+    clock.counting_mono = None
 
 
 def _take_over_as_new_leader(controller: Controller, lease: Lease, now: Now) -> None:
@@ -48,7 +59,16 @@ def _due_from_last_leader_change(
 _FORGOTTEN_FAILURES = Mutation(
     f"{_DECIDE}.health.failure_clocks.FailureClocks.configure", _forget_failures, ""
 )
+_LEASE_TAKEN_OVER = Mutation(
+    f"{_DECIDE}.controller.Controller._take_over_zones", _take_over_as_new_leader, "stuck"
+)
 MUTATIONS = {
+    "each restart restarts down-after": Mutation(
+        f"{_DECIDE}.health.failure_clocks._start_clock", _ignore_stored_failure, "stuck"
+    ),
+    "unknown health restarts down-after": Mutation(
+        f"{_DECIDE}.health.failure_clocks.FailureClock.pause", _reset_instead_of_pausing, "stuck"
+    ),
     "each new port restarts down-after": _FORGOTTEN_FAILURES._replace(expected_violation="stuck"),
     "a changed check restarts the deadline of the guarantee": _FORGOTTEN_FAILURES._replace(
         expected_violation="silent"
@@ -58,22 +78,47 @@ MUTATIONS = {
         _due_from_last_leader_change,
         "silent",
     ),
-    "a leader that regains its lease waits for a previous leader": Mutation(
-        f"{_DECIDE}.controller.Controller._take_over_zones", _take_over_as_new_leader, "stuck"
-    ),
+    "a leader that regains its lease waits for a previous leader": _LEASE_TAKEN_OVER,
+    "frequent lapses of the lease stop all writes": _LEASE_TAKEN_OVER,
     "a full disk blocks the first failover": Mutation(
         "dnslb.model.state.failover_size.FailoverSize.bytes_max", lambda size: 0, "No space left"
+    ),
+    "a full disk blocks the first failover of a Raft cluster": Mutation(
+        "dnslb.election.raft.storage.sqlite_store.reserve_space",
+        lambda *_: iter(()),
+        "disk is full",
     ),
     "the holder of a Lease does not report a name that its old file lacks": Mutation(
         f"{_DECIDE}.changes.active_names.ActiveNameTracker.refresh", lambda *_: None, "silent"
     ),
 }
 """By the title of the scenario in `past_bugs.py`."""
+FINDING_SEEDS = {
+    "each restart restarts down-after": (924, "silent"),
+    "unknown health restarts down-after": (1193, "stuck"),
+    "each new port restarts down-after": (1035, "silent"),
+    "a changed check restarts the deadline of the guarantee": (213, "silent"),
+    "leader changes restart the deadline of the guarantee": (325, "silent"),
+    "a leader that regains its lease waits for a previous leader": (673, "missing"),
+    "a full disk blocks the first failover": (168, "No space left"),
+    "a full disk blocks the first failover of a Raft cluster": (1885, "disk is full"),
+    "the holder of a Lease does not report a name that its old file lacks": (2137, "silent"),
+}
+"""A seed that finds each mutation, and its violation. A change of the generator may need others."""
+
+
+def main() -> int:
+    restart_in_fixed_environment()
+    sys.addaudithook(forbid_real_io)
+    undetected_count = sum(
+        count_undetected(REGRESSION_SCENARIOS[title], {title: mutation})
+        for title, mutation in MUTATIONS.items()
+    )
+    for title, (seed, violation) in FINDING_SEEDS.items():
+        mutation = MUTATIONS[title]._replace(expected_violation=violation)
+        undetected_count += count_undetected(generate_scenario(seed), {f"seed {seed}": mutation})
+    return undetected_count
+
 
 if __name__ == "__main__":
-    sys.exit(
-        sum(
-            count_undetected(REGRESSION_SCENARIOS[title], {title: mutation})
-            for title, mutation in MUTATIONS.items()
-        )
-    )
+    sys.exit(main())

@@ -245,6 +245,8 @@ def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]
                 simulation.run_scenario(scenario)
             except Violation as violation:
                 violation_text = str(violation)
+            except ExceptionGroup as errors:
+                violation_text = f"crash: {errors!r}"
         undetected_count += mutation.expected_violation not in violation_text
         print(f"{title}: {violation_text}")
     return undetected_count

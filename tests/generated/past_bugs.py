@@ -428,6 +428,9 @@ REGRESSION_SCENARIOS = {
     "a leader that regains its lease waits for a previous leader": Scenario(
         1, www_names(1, 2), (START_STEP, disturb("pause", 8), fail(2)), "exec", members=3
     ),
+    "frequent lapses of the lease stop all writes": Scenario(
+        1, www_names(1, 2), (START_STEP, disturb("clock", 3), fail(2)), "exec", members=3
+    ),
     "leader changes restart the deadline of the guarantee": Scenario(
         1, www_names(1, 2), (START_STEP, disturb("transfer", 8), fail(2, 57)), "exec", members=3
     ),
