@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import logging
 import math
-import os
 import sys
 import tempfile
 from collections import Counter
@@ -34,10 +33,10 @@ from dnslb.model.dns.records import Plan
 from tests.doubles.hosted import cloudflare
 from tests.doubles.hosted.api import ZONE, Call, Reply
 from tests.generated import hosted
-from tests.generated.__main__ import ENV_OVERRIDES
 from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.io_doubles import JumpingClock
+from tests.generated.isolation import restart_in_fixed_environment
 from tests.generated.name_servers import PrimaryServer
 from tests.generated.scenario import Name, Scenario
 from tests.generated.simulation import Simulation, patched_io
@@ -249,11 +248,7 @@ def measure_failover(provider: str, backlog: Backlog, offset_calls: float) -> Fa
 
 
 def main() -> None:
-    if any(os.environ.get(name) != value for name, value in ENV_OVERRIDES.items()):
-        kept_environment = {
-            name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ
-        }
-        os.execve(sys.executable, sys.orig_argv, kept_environment | ENV_OVERRIDES)
+    restart_in_fixed_environment()
     print("provider    backlog                  seconds  write  claim and read  added")
     for provider in sys.argv[1:] or CALL_DURATIONS_S:
         for title, backlog in BACKLOGS.items():
