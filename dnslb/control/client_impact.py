@@ -92,7 +92,9 @@ def _describe_new_names(status: Status) -> Iterator[str]:
 def _describe_uncertain_records(status: Status) -> Iterator[str]:
     lb_views = _in_service(status)
     if unconfirmed_names := [
-        lb.name for lb in lb_views if any(addr.is_unconfirmed for addr in lb.down_addresses)
+        lb.name
+        for lb in lb_views
+        if any(addr.is_unconfirmed and not addr.published for addr in lb.down_addresses)
     ]:
         names_text = join_limited(unconfirmed_names, _SHOWN_MAX)
         yield f"an unconfirmed write may have added a failed address to {names_text}"

@@ -127,6 +127,8 @@ class AlertCollector:
         self._zone_alerts.replace_alerts(name, alerts)
         self._outage_grouper.set_served(name, () if zone is None else zone.served_addresses)
         self._outage_grouper.set_unconfirmed_ips(name, zone.unconfirmed_addresses() if zone else {})
+        removed_ips = zone.possibly_removed_addresses() if zone else {}
+        self._outage_grouper.set_possibly_removed_ips(name, removed_ips)
 
     def update(
         self,

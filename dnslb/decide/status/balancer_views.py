@@ -177,11 +177,11 @@ class BalancerPresenter:
         return context.dns_addrs if rtypes.issuperset(map(rtype_of, lb.addresses)) else None
 
     def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
-        """Return what stored writes may have added to a name that this instance has not read."""
+        """Return what stored writes may have added or removed, if this instance has not read."""
         if reads_zones and self._zones.published_addresses(lb.name) is not None:
             return set()
-        rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
-        return {a for rr in rrsets if rr for a in set(chain(*rr.possible_values)) - {*rr.values}}
+        possible_addresses = self._store.possible_addresses(lb.name)
+        return possible_addresses.difference(self._store.certain_addresses(lb.name))
 
     def _ttl_info(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, int]:
         """Return the TTL in DNS, the one that dnslb owns, and the zone's known minimum."""

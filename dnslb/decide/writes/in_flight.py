@@ -94,7 +94,7 @@ class InFlightWriteTracker:
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return
         if failure.kind in ("unknown", "temporary", "unmarked"):
-            zone.record_unconfirmed_write(plan, approvals)
+            zone.record_unconfirmed_write(plan, approvals, failure.kind)
         if failure.kind == "gated":
             zone.defer_for_lease(now)
         else:

@@ -16,6 +16,7 @@ from dnslb.model.dns.records import (
     WRITE_PAUSE_S_MAX,
     Change,
     Failure,
+    FailureKind,
     Plan,
     RRset,
     RRsetKey,
@@ -55,6 +56,8 @@ class UnconfirmedWrite(NamedTuple):
     plan_id: str
     approvals_by_id: Mapping[str, frozenset[str]]
     """The approvals that this change uses up: for each held change id, the approved addresses."""
+    failure_kind: FailureKind
+    """Only "unknown" means that it may well have been applied; the others report an error."""
 
 
 @dataclass(slots=True)
@@ -379,14 +382,17 @@ class ZoneState:
             if any(is_within(written_name, branch) for written_name in written_names):
                 del self.wildcards_by_name[name]
 
-    def record_unconfirmed_write(self, plan: Plan, approvals_by_id: Approvals) -> None:
+    def record_unconfirmed_write(
+        self, plan: Plan, approvals_by_id: Approvals, kind: FailureKind
+    ) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         approvals_by_key: dict[RRsetKey, dict[str, frozenset[str]]] = {}
         for change_id, (key, addresses) in approvals_by_id.items():
             approvals_by_key.setdefault(key, {})[change_id] = addresses
         for change in plan.changes:
             earlier_writes = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]
-            new_write = UnconfirmedWrite(change, plan.id, approvals_by_key.get(change.key, {}))
+            approvals = approvals_by_key.get(change.key, {})
+            new_write = UnconfirmedWrite(change, plan.id, approvals, kind)
             self.unanswered[change.key] = [*earlier_writes, new_write]
 
     def abandon_writes_in_flight(self) -> None:
@@ -470,6 +476,16 @@ class ZoneState:
         for change in changes:
             if change.after is not None:
                 addresses_by_name.setdefault(change.key.name, set()).update(change.after.values)
+        return addresses_by_name
+
+    def possibly_removed_addresses(self) -> dict[str, set[str]]:
+        """Return, by name, the cached addresses that a write without a response has left out."""
+        addresses_by_name: dict[str, set[str]] = {}
+        for key, writes in self.unanswered.items():
+            cached_values = set(self.rrsets[key].values if key in self.rrsets else ())
+            for rrset in (w.change.after for w in writes if w.failure_kind == "unknown"):
+                if addresses := cached_values.difference(rrset.values if rrset else ()):
+                    addresses_by_name.setdefault(key.name, set()).update(addresses)
         return addresses_by_name
 
     @property

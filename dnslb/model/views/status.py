@@ -252,7 +252,7 @@ class DownAddress(NamedTuple):
     published: bool
     """Whether the address is still in DNS."""
     is_unconfirmed: bool = False
-    """Whether another leader's write, whose outcome is not known here, may have added it."""
+    """Whether another leader's write, of unknown outcome, may have added or removed it."""
 
 
 @dataclass(frozen=True, eq=False)

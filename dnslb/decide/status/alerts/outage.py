@@ -26,8 +26,8 @@ DnsStatus = Literal[
 """What happened in DNS to a failed address.
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
-have not been read, and "unconfirmed" that a write of unknown outcome may have added the address. An
-address that dnslb keeps in DNS on purpose has the reason as its status instead of "published".
+have not been read, and "unconfirmed" that a write of unknown outcome may have added or removed it.
+An address that dnslb keeps in DNS on purpose has the reason as its status instead of "published".
 "served" means that the provider no longer has the address, but a name server is known to return it.
 """
 

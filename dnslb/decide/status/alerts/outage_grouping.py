@@ -73,6 +73,8 @@ class OutageGrouper:
         """By zone and name, the addresses that name servers return while one of them lags."""
         self._unconfirmed_ips_by_zone: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses of the writes whose outcome is not known."""
+        self._possibly_removed_ips_by_zone: dict[str, dict[str, set[str]]] = {}
+        """By zone and name, the addresses that such writes may have removed."""
 
     def set_served(self, zone: str, responses: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
         """Record what a zone's name servers return for the RRsets on which one of them lags."""
@@ -84,6 +86,10 @@ class OutageGrouper:
     def set_unconfirmed_ips(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
         self._replace_zone_addresses(self._unconfirmed_ips_by_zone, zone, addresses_by_name)
+
+    def set_possibly_removed_ips(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
+        """Record, by name, the addresses that writes without a response may have removed."""
+        self._replace_zone_addresses(self._possibly_removed_ips_by_zone, zone, addresses_by_name)
 
     def _replace_zone_addresses(
         self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
@@ -114,6 +120,7 @@ class OutageGrouper:
         zone = "" if view is None else view.zone or ""
         dns_ips = self._served_ips_by_zone.get(zone, {}).get(name, ())
         pending_addrs = self._unconfirmed_ips_by_zone.get(zone, {}).get(name, ())
+        removed_addrs = self._possibly_removed_ips_by_zone.get(zone, {}).get(name, ())
         old_failures = self._failures_by_name.pop(name, {})
         new_failures: dict[str, _FailedAddress] = {}
         groups: dict[Outage, list[AddressStatus]] = {}
@@ -126,7 +133,12 @@ class OutageGrouper:
                 outage = self._find_or_create_outage(name, failure)
                 was_published = failure.published
             new_failures[failure.address] = _FailedAddress(outage, was_published, failure.endpoints)
-            status = _dns_status(failure, view, dns_ips, pending_addrs, was_published=was_published)
+            is_unconfirmed = failure.is_unconfirmed or failure.address in (
+                removed_addrs if failure.published else pending_addrs
+            )
+            status = _dns_status(
+                failure, view, dns_ips, is_unconfirmed=is_unconfirmed, was_published=was_published
+            )
             address_status = AddressStatus(status, failure.site, failure.address, failure.endpoints)
             groups.setdefault(outage, []).append(address_status)
         if new_failures:
@@ -267,17 +279,17 @@ def _dns_status(
     failure: DownAddress,
     view: LoadBalancerView | None,
     served_addresses: Container[str],
-    unconfirmed_addresses: Container[str],
     *,
+    is_unconfirmed: bool,
     was_published: bool,
 ) -> DnsStatus:
     if view is None or view.published is None:
         return "unknown"
+    if not failure.published and failure.address in served_addresses:
+        return "served"
+    if is_unconfirmed:
+        return "unconfirmed"
     if not failure.published:
-        if failure.address in served_addresses:
-            return "served"
-        if failure.address in unconfirmed_addresses or failure.is_unconfirmed:
-            return "unconfirmed"
         return "withdrawn" if was_published else "absent"
     if view.rule in _DNS_STATUS_BY_RULE and failure.address in view.desired:
         return _DNS_STATUS_BY_RULE[view.rule]

@@ -131,8 +131,11 @@ class _OutageFormatter:
                 [_describe_status_count(*item, held_text, cause) for item in status_counts.items()]
             )
         if outage.down_lbs:
-            is_in_dns = not outage.status_counts.keys().isdisjoint(_PUBLISHED_REASONS)
-            return f"{name} is down: {text}{'' if is_in_dns else published_suffix(view)}"
+            published_ips = view.published or ()
+            is_described = not outage.status_counts.keys().isdisjoint(_PUBLISHED_REASONS) or any(
+                failure.address in published_ips for failure in outage.by_lb[name]
+            )
+            return f"{name} is down: {text}{'' if is_described else published_suffix(view)}"
         if view.living:
             return f"{text}; {view.living} of {view.total} endpoints healthy"
         return f"{text}; no other endpoint is known to be healthy"

@@ -141,6 +141,8 @@ class FailoverWatchdog:
         self._names_with_held_config: set[str] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
+        self._possibly_removed: dict[str, dict[str, set[str]]] = {}
+        """`ZoneState.possibly_removed_addresses` by zone, cached for one scan."""
         self._served_ips: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
         """`ZoneState.served_addresses` by zone, cached for one scan."""
 
@@ -223,6 +225,7 @@ class FailoverWatchdog:
         holds = self._held_changes.values()
         self._names_with_held_config = {hold.lb for hold in holds if hold.kind == "configuration"}
         self._unconfirmed = {}
+        self._possibly_removed = {}
         self._served_ips = {}
         self.possibly_down = {}
         self.published_failures = {}
@@ -304,6 +307,7 @@ class FailoverWatchdog:
         self._update_deadlines(lb, last_health, dns_addrs, timers, start, context)
         if finding := self._check_failures(lb, last_health, dns_addrs, timers, start, context):
             is_confirmed = finding.is_confirmed and context.lease is not None
+            is_confirmed = is_confirmed and not self._may_be_removed(finding)
             is_known = set(finding.addresses).issubset(health.failing_ips)
             return [finding._replace(is_confirmed=is_confirmed, is_health_known=is_known)]
         if timers.unknown is not None and self._has_passed(
@@ -311,6 +315,16 @@ class FailoverWatchdog:
         ):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
         return []
+
+    def _may_be_removed(self, finding: BlockedFailover) -> bool:
+        """Return whether a write without a response may have withdrawn one of the addresses."""
+        zone = self._zones.zone_of(finding.name)
+        if zone is None or finding.stage == "name-server":
+            return False
+        if zone.name not in self._possibly_removed:
+            self._possibly_removed[zone.name] = zone.possibly_removed_addresses()
+        removed_addrs = self._possibly_removed[zone.name].get(finding.name, ())
+        return any(address in removed_addrs for address in finding.addresses)
 
     def _continue_stored_unknown(
         self, balancer: Balancer, timers: _ConditionTimers, now: Now
