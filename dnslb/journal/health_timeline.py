@@ -54,7 +54,11 @@ class TimelineReader:
             case LoadBalancerLine():
                 self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
                 for ep_line in line.endpoints:
-                    self._add_transition(line.name, ep_line.id, ep_line.state, ep_line.since_wall)
+                    # A failure dates from its address's, which may be older than this state.
+                    has_timeline = ep_line.id in self.timelines_by_lb[line.name]
+                    has_failed = has_timeline and ep_line.state == "down"
+                    at_wall = line.wall if has_failed else ep_line.since_wall
+                    self._add_transition(line.name, ep_line.id, ep_line.state, at_wall)
                 for endpoint_id in line.gone:
                     if endpoint_id in self.timelines_by_lb[line.name]:
                         self._add_transition(line.name, endpoint_id, None, line.wall)

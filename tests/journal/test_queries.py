@@ -522,3 +522,15 @@ def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None
     writer.enqueue(b"more\n")
     with pytest.raises(OSError, match="the disk is almost full"):
         writer.flush()
+
+
+def test_unknown_health_within_a_failure_is_not_downtime(tmp_path) -> None:
+    sim = start_sim(tmp_path)
+    failed_wall = sim.now.wall
+    for vote in ("down", "unknown", "down"):
+        sim.vote_all({"192.0.2.2": vote})
+        sim.wait(10)
+    endpoint_id = sim.settings.by_name[NAME].endpoints[1].id
+    timeline = JournalArchive(tmp_path).timelines(0.0)[NAME][endpoint_id]
+    transitions = [(entry.wall - failed_wall, entry.state) for entry in timeline[-3:]]
+    assert transitions == [(0, "down"), (10, "unknown"), (20, "down")]

@@ -181,6 +181,15 @@ class BalancerHealth:
         down = (a.address for a in self.addresses if a.best_role(self.states)[1] == DOWN)
         return {a: clocks[a].since_wall for a in down if a not in self.lb.visits.unseen}
 
+    def since_wall_by_clocks(self, clocks: Mapping[str, FailureClock]) -> list[float]:
+        """Return ``since_wall``, with each failed check dating from its address's failure."""
+        down_since = self.down_since_by_address(clocks)
+        checks = zip(self.lb.endpoints, self.states, self.since_wall, strict=True)
+        return [
+            min(wall, down_since.get(endpoint.address, wall)) if state == DOWN else wall
+            for endpoint, state, wall in checks
+        ]
+
     def working_after(self, mono: float) -> set[str]:
         """Return the addresses that were seen to work after ``mono``, at their only priority."""
         return {a.address for a in self.addresses if a.damper.last_ok_mono > mono and not a.roles}

@@ -51,6 +51,11 @@ class FailureClock:
     """Since when time counts towards `down-after`, moved forward by stalls; None while paused."""
     counting_wall: float = 0.0
 
+    @property
+    def is_continued(self) -> bool:
+        """Whether the failure began before this process, or this listing of its name, saw it."""
+        return self.confirmed_mono is None or self.since_mono < self.confirmed_mono
+
     def unchecked_s(self, now_mono: float) -> float | None:
         """Return for how long the address has had no checks; None if it has some."""
         if self.expires_mono == math.inf:

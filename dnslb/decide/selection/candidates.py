@@ -103,7 +103,10 @@ def _build_candidates(
         damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
         down_due_mono = math.inf
         if vote == "down":
-            down_due_mono = context.failures[address].due_mono(lb.policy.down_after_s)
+            clock = context.failures[address]
+            down_due_mono = clock.due_mono(lb.policy.down_after_s)
+            if clock.is_continued:
+                damper.continued_failure_mono = clock.since_mono
         if (due_mono := damper.settle(lb.policy, in_dns, now, down_due_mono)) is not None:
             context.schedule_evaluation(due_mono)
         state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)

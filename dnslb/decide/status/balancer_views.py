@@ -249,7 +249,7 @@ def _count_endpoints(
             healthy_count += address.endpoint_count
         elif c.state == "unhealthy":
             site = health.lb.site_by_ip.get(c.address, "")
-            ok_mono = address.damper.last_ok_mono
+            ok_mono = max(address.damper.last_ok_mono, address.damper.continued_failure_mono)
             down.append(DownAddress(c.address, site, address.endpoint_count, ok_mono, c.is_in_dns))
     return healthy_count, total, down
 

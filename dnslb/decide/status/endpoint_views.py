@@ -72,6 +72,8 @@ class EndpointSnapshot:
         self._indexes = health.indexes
         self._states = health.states
         self._since = health.since_wall
+        if context.failures:
+            self._since = health.since_wall_by_clocks(context.failures)
         self._votes = context.votes
         self._overrides = states.overrides
         self._status_by_address: dict[str, _AddressStatus] = {}

@@ -173,7 +173,7 @@ class EndpointView(NamedTuple):
     counts_as: Literal["living", "dead", "unknown", "drained"]
     """The effective state, after flap damping and overrides."""
     since_wall: float
-    """When the health state (``verdict``) last changed."""
+    """When the health state (``verdict``) last changed; if down, when the address failed."""
     override: Override | None
     published: bool
     flap_count: int

@@ -190,3 +190,29 @@ def test_unknown_health_pauses_up_after():
 def test_address_is_down_only_if_each_priority_has_a_failed_check(priorities, states, expected):
     endpoints = [make_endpoint(f"tcp://{A}:{80 + i}", priority=p) for i, p in enumerate(priorities)]
     assert address_states(endpoints, states) == {A: expected}
+
+
+@pytest.mark.parametrize("interruption", ["new port", "restart", "unknown health"])
+def test_endpoint_is_down_since_its_address_failed(interruption):
+    sim = failing_sim(10)
+    failed_wall = sim.now.wall - 10
+    if interruption == "new port":
+        sim.feed(SettingsChanged(www(f"tcp://{A}:8080", B)))
+    elif interruption == "restart":
+        sim = restarted(sim)
+    else:
+        sim.vote_all({A: "unknown"})
+    sim.vote_all({A: "down", B: "up"})
+    view = sim.status.loadbalancers[WWW].endpoints[0]
+    assert view.since_wall == pytest.approx(failed_wall, abs=0.01)
+
+
+def test_outage_alert_knows_a_stored_failure_after_a_restart():
+    sim = failing_sim(0)
+    sim.holds_writes = True
+    sim.wait(20)
+    sim = restarted(sim)
+    sim.vote_all({A: "down", B: "up"})
+    sim.wait(5)
+    (sentence,) = [alert.sentence for alert in sim.status.attention if alert.kind == "outage"]
+    assert sentence.startswith(f"{A} in {WWW} failed and was withdrawn from DNS")
