@@ -234,7 +234,7 @@ class Balancer:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:
             withdrawn_s_by_address = recovery.on_all_down(self.lb.name, context)
-            for address in self.health.wrong_role_addresses:
+            for address in self.health.unverified_role_addresses:
                 withdrawn_s_by_address.pop(address, None)
             history = history._replace(withdrawn_s=withdrawn_s_by_address)
         return history._replace(grace_ips=recovery.grace_ips) if recovery.grace_ips else history

@@ -84,3 +84,25 @@ def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
     assert sim.dns(DB_NAME) == (IP_B,)
     report_failures(failures[-1], "connection refused")
     assert sim.dns(DB_NAME) == expected_ips
+
+
+@pytest.mark.parametrize("interruption", ["restart", "removal"])
+def test_total_outage_does_not_republish_a_server_whose_last_role_is_unknown(
+    interruption: str,
+) -> None:
+    other_endpoint = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
+    lb = replace(make_balancer(DB_NAME, ROLE_CHECK, other_endpoint), role="primary")
+    sim = ControllerSim(settings(lb)).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    for agent in sim.settings.agents:
+        sim.vote(agent, {IP_A: "down"}, reasons=decode_reasons({0: REPLICA_ERROR}))
+    if interruption == "restart":
+        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    else:
+        sim.feed(SettingsChanged(settings(make_balancer(DB_NAME, other_endpoint))))
+        sim.vote_all({})
+        sim.feed(SettingsChanged(sim.settings))
+    sim.vote_all("down")
+    sim.wait(15)
+    assert sim.dns(DB_NAME) == (IP_B,)
