@@ -75,7 +75,7 @@ from dnslb.decide.status.write_log import WriteLogger
 from dnslb.decide.steps import run_to_completion
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
 from dnslb.decide.writes.provider_results import ProviderResultHandler
-from dnslb.decide.writes.rejection_expiry import find_lapsed_rejections
+from dnslb.decide.writes.rejection_expiry import RejectionExpiry
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher, flap_history
 from dnslb.decide.zones.contested_names import ContestedNames
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -145,6 +145,7 @@ class Controller:
         self._write_log = log = WriteLogger(self._log, self._history, self._balancers)
         planner = Planner(describe_reason)
         self._writer = WriteDispatcher(zones, store, self._balancers, planner, self._history, log)
+        self._rejections = RejectionExpiry(store, self._writer)
         self._relocation = RelocatedOwnershipResolver(zones, store, log)
         self._provider_result_handler = ProviderResultHandler(
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
@@ -710,12 +711,8 @@ class Controller:
         if is_leader:
             self._actions += self._discovery.propose(self._base_settings, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
-            operator_state = self._store.operator
-            guard = self._store.decisions.guard
-            queue = self._balancers.queue
-            name_tracker = self._store.undeclared
-            lapsed_ids = find_lapsed_rejections(
-                operator_state, self._writer, guard, queue, name_tracker, self._pass_context(now)
+            lapsed_ids = self._rejections.find_lapsed(
+                self._balancers.queue, self._pass_context(now)
             )
             self._actions += self._store.propose_cleanup(lapsed_ids, now)
         return has_pending_work

@@ -4,6 +4,9 @@ Held changes are not stored: each lease holder finds them again by planning. A c
 missing from the list is therefore gone only if its load balancer was planned with a health state
 for every endpoint. Until then, as after a restart or a leader change, the rejection stays
 (`safety.md` 4.6).
+
+A name that is no longer configured may return, as when its object is deleted and created again. Its
+rejections stay while dnslb owns records there, and for at least `ABSENCE_S_MAX`.
 """
 
 from __future__ import annotations
@@ -11,34 +14,71 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.state.undeclared_names import UndeclaredNames
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.work_queues import WorkQueue
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, OperatorState
+from dnslb.model.operator_commands import Approval
+
+ABSENCE_S_MAX = 600.0
+"""How long a rejection outlasts its name's removal from the configuration."""
 
 
-def find_lapsed_rejections(
-    operator: OperatorState,
+class RejectionExpiry:
+    """Finds the lapsed rejections on the lease holder, and times the absence of their names."""
+
+    def __init__(self, store: StoreClient, writer: WriteDispatcher) -> None:
+        self._store = store
+        self._writer = writer
+        self._absent_since_mono: dict[str, float] = {}
+        self._load_count = 0
+
+    def find_lapsed(self, unevaluated_names: WorkQueue, context: PassContext) -> list[str]:
+        """Return the ids of the rejected changes that are known to be no longer held."""
+        gone_names = self._find_gone_names(context)
+        return _find_lapsed(self._store, self._writer, unevaluated_names, gone_names, context)
+
+    def _find_gone_names(self, context: PassContext) -> set[str]:
+        """Return the names of rejections that are no longer expected to return."""
+        decisions = self._store.decisions
+        now_mono = context.now.mono
+        if self._load_count != decisions.load_count:
+            # A name may have returned for a while under another leader.
+            self._load_count = decisions.load_count
+            self._absent_since_mono = {}
+        self._absent_since_mono = {
+            rejection.lb: self._absent_since_mono.get(rejection.lb, now_mono)
+            for rejection in self._store.operator.dropped.values()
+            if rejection.lb not in context.balancers
+        }
+        return {
+            name
+            for name, since_mono in self._absent_since_mono.items()
+            if now_mono >= since_mono + ABSENCE_S_MAX
+            and not any((name, rtype) in decisions.owned for rtype in MANAGED_RTYPES)
+        }
+
+
+def _find_lapsed(
+    store: StoreClient,
     writer: WriteDispatcher,
-    guard: WithdrawalGuard,
     unevaluated_names: WorkQueue,
-    undeclared_names: UndeclaredNames,
+    gone_names: set[str],
     context: PassContext,
 ) -> list[str]:
-    """Return the ids of the rejected changes that are known to be no longer held."""
+    operator = store.operator
+    guard = store.decisions.guard
     if not operator.dropped or context.gate.is_waiting:
         return []
 
     def are_holds_known(name: str, hold_kind: str) -> bool:
         """Return whether a load balancer's list of held changes of this kind is complete."""
         if hold_kind == "deletion":
-            return not undeclared_names.has_tombstone(name)
+            return not store.undeclared.has_tombstone(name)
         if (balancer := context.balancers.get(name)) is None:
-            return True
+            return name in gone_names
         is_planned = name not in unevaluated_names and writer.queue.has_planned(name)
         return is_planned and _is_health_settled(balancer, hold_kind)
 

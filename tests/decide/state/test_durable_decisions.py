@@ -281,3 +281,32 @@ def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
     assert sim.alert_kinds() == ["state-store"]
     sim.wait(60)
     assert (sim.alert_kinds(), sim.dns(WWW)) == ([], ALL_IPS)
+
+
+@pytest.mark.parametrize(
+    "held", [set_up_held_adoption, set_up_held_withdrawal, set_up_held_failback]
+)
+def test_rejection_survives_a_brief_removal_of_its_name(held: HeldChangeSetup) -> None:
+    """Held drift is left out: releasing an edited record ends its ownership (`safety.md` 3.9)."""
+    sim, votes_by_ip = sim_with_rejected_change(held)
+    for _ in range(2):
+        sim.feed(SettingsChanged(settings()))
+        sim.wait(400)
+        sim.feed(SettingsChanged(sim.settings))
+        vote_and_wait(sim, votes_by_ip)
+    assert "dropped" in sim.alert_kinds()
+    assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
+
+
+@pytest.mark.parametrize(
+    ("held", "is_owned"), [(set_up_held_adoption, False), (set_up_held_withdrawal, True)]
+)
+def test_rejection_for_a_removed_name_without_our_records_lapses_after_ten_minutes(
+    held: HeldChangeSetup, is_owned: bool
+) -> None:
+    sim, _ = sim_with_rejected_change(held)
+    sim.feed(SettingsChanged(settings()))
+    sim.wait(590)
+    assert sim.state.operator.dropped
+    sim.wait(20)
+    assert bool(sim.state.operator.dropped) == is_owned
