@@ -16,6 +16,7 @@ from dnslb.model.fingerprint import digest_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.facts import HoldReason
 from dnslb.model.state.stored_state import (
     Flaps,
     GuardState,
@@ -26,6 +27,8 @@ from dnslb.model.state.stored_state import (
 
 APPROVAL_TTL_S = 600.0
 """How long an approval stays valid."""
+STORED_REASONS_MAX = 500
+"""For how many held addresses the reason is stored, which limits the table to 30 kB or so."""
 _OTHER_BALANCERS_KEY = ""
 """In the stored state, the address counts of all load balancers without a withdrawal are added up
 under this placeholder name.
@@ -212,7 +215,7 @@ class HoldEpisode:
     limit: WithdrawalLimit | None = None
     """The limit that began the hold. It is only for messages, and is not stored."""
     health_by_address: dict[str, bool] = field(default_factory=dict)
-    """Whether each address was healthy when it was last judged. This is not stored."""
+    """Whether each address was healthy when it was last judged; stored as a `HoldReason`."""
     judged_addresses: set[str] = field(default_factory=set)
     """The addresses that this process has judged, and so knows the reason for. Not stored."""
 
@@ -222,7 +225,10 @@ class HoldEpisode:
         return {a for a in self.judged_addresses if self.health_by_address.get(a, True)}
 
     def still_held(self, request: Withdrawal) -> set[str]:
-        """Return the held addresses, except those that have failed or recovered since."""
+        """Return the held addresses, except those that have failed or recovered since.
+
+        One whose reason is not known stays held, or every restart would reset the limit.
+        """
         return self.addresses - {
             address
             for address, is_healthy in request.health_by_address.items()
@@ -405,7 +411,9 @@ class WithdrawalGuard:
             if not episode.addresses.issuperset(held_addresses):
                 episode.addresses |= held_addresses
                 self._version += 1
-            episode.health_by_address |= w.health_by_address
+            health_by_address = episode.health_by_address | w.health_by_address
+            self._version += health_by_address != episode.health_by_address
+            episode.health_by_address = health_by_address
             episode.judged_addresses |= held_addresses
         self.release_held_addresses(w.key, limited_addresses - held_addresses)
         return frozenset(held_addresses)
@@ -492,6 +500,27 @@ class WithdrawalGuard:
             lost=self.outages.to_stored(now),
             kept_out=self.outages.all_awaiting_failback,
         )
+
+    def reasons_to_store(self) -> dict[str, HoldReason]:
+        """Return `Facts.hold_reasons`. Healthy addresses come first, since they may yet fail."""
+        entries = [
+            (not is_healthy, episode.sequence, address)
+            for episode in self._episodes_by_key.values()
+            for address, is_healthy in episode.health_by_address.items()
+            if address in episode.addresses
+        ]
+        addresses_by_row: dict[str, tuple[list[str], list[str]]] = {}
+        for has_failed, sequence, address in sorted(entries)[:STORED_REASONS_MAX]:
+            healthy, failed = addresses_by_row.setdefault(str(sequence), ([], []))
+            (failed if has_failed else healthy).append(address)
+        return {key: HoldReason(tuple(h), tuple(f)) for key, (h, f) in addresses_by_row.items()}
+
+    def restore_reasons(self, reasons: Mapping[str, HoldReason]) -> None:
+        """Add the stored reasons to the episodes that `restore` has loaded."""
+        for episode in self._episodes_by_key.values():
+            if (reason := reasons.get(str(episode.sequence))) is not None:
+                episode.health_by_address = dict.fromkeys(reason.healthy, True)
+                episode.health_by_address |= dict.fromkeys(reason.failed, False)
 
     def restore(self, snapshot: GuardState, age_s: float, now: Now) -> None:
         """Replace the guard's state with a snapshot that was taken ``age_s`` seconds ago."""

@@ -260,7 +260,7 @@ class StoreClient:
         self._snapshot_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
             self._flaps_by_lb_address = state.checkpoint.guard.flaps
-            self.decisions.load(state.checkpoint, guard_age_s, now, is_leader=not force)
+            self.decisions.load(state, guard_age_s, now, is_leader=not force)
             self._is_taking_over = False
         self.is_loaded = True
 
@@ -301,7 +301,7 @@ class StoreClient:
         if not (self._is_taking_over and self.is_loaded and self._pending_commit is None):
             return False
         self._is_taking_over = False
-        self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, is_leader=True)
+        self.decisions.load(self._state, self.guard_age_s(now), now, is_leader=True)
         self._flaps_by_lb_address = self._state.checkpoint.guard.flaps
         return True
 
@@ -417,7 +417,10 @@ class StoreClient:
             return []
         self._last_proposal_mono = now.mono
         record = decisions.pop_pending_decisions(dict(flaps), now)
-        commit = self.propose(record)
+        facts_change = decisions.facts_change(self.facts)
+        commit = (
+            self.propose(record) if facts_change is None else self.propose(facts_change, record)
+        )
         self._pending_commit = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
         return [commit]
 

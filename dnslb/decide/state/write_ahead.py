@@ -19,12 +19,14 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.names import lookup_by_zone, plain_name
 from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
+from dnslb.model.state.facts import EmptiedName, Facts, RecordFacts, diff_facts
 from dnslb.model.state.stored_state import (
     Checkpoint,
     Flaps,
     LbAddress,
     OwnedRRset,
     RecordDecisions,
+    StoredState,
 )
 
 _Value = TypeVar("_Value")
@@ -69,7 +71,7 @@ class WriteAheadState:
         # Incremented each time all decisions are replaced by the stored state.
         self.load_count = 0
         self.emptied_names: set[str] = set()
-        """The names from which an owned RRset was removed during this process's lifetime."""
+        """The names that have lost an owned RRset in this process, and `Facts.emptied_names`."""
         self.metadata = RecordMetadata({})
 
     @property
@@ -90,22 +92,23 @@ class WriteAheadState:
         """
         return self._settings
 
-    def load(
-        self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, is_leader: bool
-    ) -> None:
-        """Replace all decisions with those in a stored checkpoint."""
+    def load(self, state: StoredState, guard_age_s: float, now: Now, *, is_leader: bool) -> None:
+        """Replace all decisions with the stored ones."""
+        checkpoint = state.checkpoint
         if checkpoint.places != self._zone_locations or checkpoint.naming != self._zone_holders:
             self._settings = self._settings.with_provider_naming(
                 checkpoint.naming, checkpoint.places
             )
         self.load_count += 1
         self.emptied_names.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
+        self.emptied_names.update(state.facts.emptied_names)
         self._owned = dict(checkpoint.owned)
         self.metadata = RecordMetadata(self._owned)
         self._zone_locations = dict(checkpoint.places)
         self._zone_holders = dict(checkpoint.naming)
         self._unverified_by_zone = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
+        self.guard.restore_reasons(state.facts.hold_reasons)
         self._owned_changes_by_key.clear()
         self._zone_location_changes.clear()
         self._zone_holder_changes.clear()
@@ -391,6 +394,23 @@ class WriteAheadState:
         self._zone_location_changes.clear()
         self._zone_holder_changes.clear()
         return record
+
+    def facts_change(self, stored: Facts) -> RecordFacts | None:
+        """Return the change to the facts that belongs in the commit of the pending decisions."""
+        emptied_rows = {
+            name: EmptiedName() for name in sorted(filter(self._is_kept_empty, self.emptied_names))
+        }
+        return diff_facts(
+            Facts(hold_reasons=stored.hold_reasons, emptied_names=stored.emptied_names),
+            Facts(hold_reasons=self.guard.reasons_to_store(), emptied_names=emptied_rows),
+        )
+
+    def _is_kept_empty(self, name: str) -> bool:
+        """Return whether a name has ``when-all-down = "none"``, and no records of ours."""
+        lb = self._settings.by_name.get(name)
+        if lb is None or lb.policy.when_all_down != "none":
+            return False
+        return not any((name, rtype) in self._owned for rtype in lb.rtypes)
 
     def requeue_changes(self, record: RecordDecisions) -> None:
         """Queue the changes of a failed commit again, so that the next commit includes them."""

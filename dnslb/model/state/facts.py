@@ -46,6 +46,19 @@ class Reservation:
     since_wall: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class HoldReason:
+    """The health of an RRset's held addresses when the guard last judged them."""
+
+    healthy: tuple[str, ...] = ()
+    failed: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class EmptiedName:
+    """Marks a name whose records dnslb has deleted, and may restore without approval."""
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -69,6 +82,10 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The recently undeclared names, which no other namespace may have yet."""
     recoveries: Mapping[str, StoredTimer] = {}
     """By name, the time since the first recovery from a total outage, during its grace period."""
+    hold_reasons: Mapping[str, HoldReason] = {}
+    """Why withdrawals are held, by `HeldWithdrawals.episode`."""
+    emptied_names: Mapping[str, EmptiedName] = {}
+    """The names with ``when-all-down = "none"`` that have had our records, and have none now."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

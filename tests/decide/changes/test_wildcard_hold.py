@@ -74,3 +74,16 @@ def test_name_that_was_emptied_while_all_was_down_recovers_without_approval() ->
     sim.vote_all("up")
     sim.wait(30)
     assert sim.dns(SHOP) == (IPV4,)
+
+
+def test_emptied_name_recovers_without_approval_after_a_restart() -> None:
+    sim = start_sim(make_balancer(SHOP, IPV4, when_all_down="none", max_withdraw=1.0))
+    sim.command("approve", *sim.held_ids())
+    sim.vote_all("down")
+    sim.wait(30)
+    assert sim.dns(SHOP) == ()
+    sim = type(sim)(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.vote_all("up")
+    sim.wait(30)
+    assert sim.dns(SHOP) == (IPV4,)
+    assert sim.state.facts.emptied_names == {}

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import GuardSettings, Settings
+from dnslb.model.state.facts import Facts
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
@@ -243,3 +246,33 @@ def test_failed_endpoint_counts_although_it_is_also_the_fallback() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B, when_all_down="fallback", fallback=(IP_A,)))
     sim.vote_all({IP_A: "down"})
     assert len(sim.held_ids()) == 5
+
+
+def restarted(sim: ControllerSim) -> ControllerSim:
+    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+
+
+def test_held_withdrawal_of_a_standby_is_judged_again_if_it_fails_during_a_restart() -> None:
+    sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
+    sim.vote_all({IP_A: "up"})
+    sim.wait(70)
+    sim = restarted(sim)
+    sim.vote_all({IP_A: "up", IP_B: "down"})
+    sim.wait(5)
+    assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
+    assert sim.state.facts.hold_reasons == {}
+
+
+@pytest.mark.parametrize("is_reason_stored", [True, False])
+def test_restart_does_not_release_a_hold_whose_reason_is_unchanged(is_reason_stored: bool) -> None:
+    sim = start_sim(tiered_settings(IP_A, IP_B))
+    sim.vote_all({IP_A: "down"})
+    sim.wait(70)
+    held_ids = sim.held_ids()
+    if not is_reason_stored:
+        sim.state = replace(sim.state, facts=Facts())
+    sim = restarted(sim)
+    sim.vote_all({IP_A: "down", IP_B: "up"})
+    sim.wait(5)
+    assert sim.held_ids() == held_ids != []
+    assert len(sim.state.facts.hold_reasons) == 5
