@@ -116,6 +116,8 @@ def may_still_be_true(
         return lacks_quorum(status)
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
+    if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.has_dormant_failure:
+        return True
     if entry.scope == "zone":
         return _is_zone_unknown(status, subject.partition(" ")[0])
     if entry.scope not in ("name", "change"):

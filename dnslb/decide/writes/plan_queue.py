@@ -241,7 +241,7 @@ class PlanQueue:
                 self._incomplete_zones.add(name)
                 if name in self.withdrawing_zones:
                     self._balancers.queue.mark_urgent(self._zones.names_in(name))
-            elif has_work and zone.is_current:
+            elif (has_work or zone.quarantine.dormant_names) and zone.is_current:
                 balancers = [
                     balancer
                     for lb_name, balancer in self._unsynced_balancers(name)

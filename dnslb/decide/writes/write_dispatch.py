@@ -13,7 +13,7 @@ from functools import partial
 
 from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.plan import Planner
-from dnslb.decide.changes.withdrawals import apply_guard
+from dnslb.decide.changes.withdrawals import UNKNOWN_HEALTH_RULES, apply_guard
 from dnslb.decide.changes.zone_plan import PlanningInputs, ZoneDraft, ZonePlan
 from dnslb.decide.events_and_actions import Action, CancelWrite, Commit, ExpediteZone
 from dnslb.decide.guard.startup_gate import StartupGate
@@ -262,24 +262,38 @@ class WriteDispatcher:
 
     def _adopt_plan(self, zone: ZoneState, plan: ZonePlan, context: PassContext) -> list[Change]:
         """Make ``plan`` the zone's current plan, and return the changes that may be sent now."""
-        self.queue.record_plan(zone, plan)
         failover_names = {
             change.key.name
             for change in plan.changes
             if change.key not in plan.repair_keys
             and self.queue.is_any_out_of_service(change.key.name, change.withdrawals)
         }
-        zone.quarantine.set_pending(plan.changes, failover_names, context.now)
+        quarantine = zone.quarantine
+        quarantine.set_pending(plan.changes, failover_names, context.now, self._undecided_addresses)
+        if quarantine.has_failed_changes:
+            zone.resume_write_errors(context.now)
+        # Only another plan can show that a dormant withdrawal has become unnecessary.
+        plan.unsynced_names |= quarantine.dormant_names
+        self.queue.record_plan(zone, plan)
         zone.write_block = find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
         changes = [c for c in changes if not self.released_records.awaits_read(c.key.name)]
         self._change_listener.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
         if not (plan.changes or plan.queued_changes):
-            zone.clear_write_failures()
+            zone.clear_write_failures(context.now)
         if not changes:
             self._intents.discarded.pop(zone.name, None)
         return changes
+
+    def _undecided_addresses(self, name: str) -> set[str]:
+        """Return a name's addresses in DNS that may have to leave once health is known."""
+        if (balancer := self._balancers.by_name.get(name)) is None:
+            return set()
+        addresses = set(self._zones.published_addresses(name) or ())
+        if balancer.choice.rule in UNKNOWN_HEALTH_RULES:
+            return addresses - balancer.healthy
+        return addresses & balancer.unknown
 
     def _select_sendable(
         self, zone: ZoneState, plan: ZonePlan, context: PassContext

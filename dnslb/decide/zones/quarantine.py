@@ -12,12 +12,15 @@ it (`safety.md` 3.17, 3.18). Two kinds of back-off apply:
 
 A provider that refuses a batch does not say which change is at fault, so the batch is halved until
 a unit is refused alone. Within a unit, `reduce_changes` does the same for addresses.
+
+A failed withdrawal that is no longer planned only because health is unknown is *dormant*. It is not
+retried or reported, but its failures and back-off apply again when it is planned again.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence, Set as AbstractSet
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from sys import maxsize
@@ -82,6 +85,8 @@ class _FailedUnit:
 
     A lasting error of the unit alone counts too, so that its failover is tried without the address.
     """
+    withdrawals: set[str] = field(default_factory=set)
+    """The addresses that its failed writes were to withdraw."""
     is_refused: bool = False
     """Whether any failure points to the content of the write, and not to an outage."""
     allows_fast_retries: bool = True
@@ -143,6 +148,7 @@ class RefusalQuarantine:
         self._units: _ChangesByUnit = {}
         self._pending_since_mono: dict[RRsetKey, float] = {}
         self._suspects: dict[RRsetKey, _FailedUnit] = {}
+        self._dormant: dict[RRsetKey, _FailedUnit] = {}
         self._backoffs: dict[_Lane, _LaneBackoff] = {}
         self._blockers_by_key: Mapping[RRsetKey, Blocker] = {}
         self._disproved_blockers: set[Blocker] = set()
@@ -152,15 +158,31 @@ class RefusalQuarantine:
         The RRsets with such a problem are written normally.
         """
 
-    def set_pending(self, changes: Sequence[Change], failovers: AbstractSet[str], now: Now) -> None:
-        """Replace the pending changes, and forget the failures of those that are no longer due."""
+    def set_pending(
+        self,
+        changes: Sequence[Change],
+        failovers: AbstractSet[str],
+        now: Now,
+        undecided_addresses: Callable[[str], Iterable[str]] = lambda _: (),
+    ) -> None:
+        """Replace the pending changes, and forget the failures of those that are no longer due.
+
+        ``undecided_addresses`` returns a name's addresses that stay only for lack of health states.
+        """
         # A change that becomes a failover queues behind the failovers that are already waiting.
         new = failovers - self.failover_names
         starts = {unit: ts for unit, ts in self._pending_since_mono.items() if unit.name not in new}
         self._units = _group_into_write_units(changes)
         self.failover_names = failovers
         self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
-        self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
+        failed_units = self._dormant | self._suspects
+        self._suspects = {u: suspect for u, suspect in failed_units.items() if u in self._units}
+        self._dormant = {
+            unit: suspect
+            for unit, suspect in failed_units.items()
+            if unit not in self._units
+            and not suspect.withdrawals.isdisjoint(undecided_addresses(unit.name))
+        }
         for unit, suspect in self._suspects.items():
             suspect.retain_pending(_attempt_key(self._units[unit]))
 
@@ -169,7 +191,18 @@ class RefusalQuarantine:
         self._units = {}
         self._pending_since_mono = {}
         self._suspects = {}
+        self._dormant = {}
         self._backoffs = {}
+
+    @property
+    def dormant_names(self) -> set[str]:
+        """The names with a failed withdrawal that may become due again."""
+        return {unit.name for unit in self._dormant}
+
+    @property
+    def has_failed_changes(self) -> bool:
+        """Whether a pending change was part of a failed write."""
+        return bool(self._suspects)
 
     def note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
@@ -275,6 +308,7 @@ class RefusalQuarantine:
             lane = lane_by_unit[unit]
             suspect = self._suspects.setdefault(unit, _FailedUnit())
             suspect.failed_mono = now.mono
+            suspect.withdrawals.update(a for change in subset for a in change.withdrawals)
             if is_refused:
                 suspect.record_refusal(subset)
             elif lane.risk is _RiskLevel.RETRY and len(by_unit) == 1:
@@ -322,6 +356,7 @@ class RefusalQuarantine:
             self._disproved_blockers |= self._blockers_of(c for c in changes if not c.is_renewal)
         self._backoffs = {lane: pause for lane, pause in self._backoffs.items() if lane.blockers}
         self._suspects = {unit: entry for unit, entry in self._suspects.items() if entry.is_refused}
+        self._dormant = {unit: entry for unit, entry in self._dormant.items() if entry.is_refused}
         is_fixed = False
         for unit, subset in _group_into_write_units(changes).items():
             self._pending_since_mono.pop(unit, None)
@@ -336,7 +371,7 @@ class RefusalQuarantine:
     def end_backoff(self) -> None:
         """End all back-off, because the cause of the failures may be gone."""
         self._backoffs.clear()
-        for suspect in self._suspects.values():
+        for suspect in (*self._suspects.values(), *self._dormant.values()):
             suspect.not_before_mono = float("-inf")
 
     def next_due_mono(self, mono: float) -> float:

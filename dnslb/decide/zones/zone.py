@@ -122,6 +122,8 @@ class ZoneState:
     marker_errors: FailureStreak | None = None
     read_errors: FailureStreak | None = None
     write_errors: FailureStreak | None = None
+    dormant_errors: tuple[FailureStreak, float] | None = None
+    """``write_errors`` while unknown health leaves nothing to retry, and since when that is so."""
     quarantine: RefusalQuarantine = field(default_factory=RefusalQuarantine)
     backoff_end_mono: float = float("-inf")
     """The end of the back-off after a failure."""
@@ -207,7 +209,7 @@ class ZoneState:
 
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
-        self.marker_errors = self.read_errors = self.write_errors = None
+        self.marker_errors = self.read_errors = self.write_errors = self.dormant_errors = None
         self.lagging = ()
         self.unqueried = ()
         self.served_addresses = ()
@@ -372,6 +374,7 @@ class ZoneState:
         # If the write contradicts the readiness check, repeat the check now to end its alert.
         self.may_have_changed |= self.quarantine.is_blocked(plan.changes)
         self.quarantine.record_success(plan.changes)
+        self.dormant_errors = None
         if not self.plans_in_flight:
             self.write_errors = None
 
@@ -420,6 +423,7 @@ class ZoneState:
         self.is_stale = True
         if failure.kind == "unmarked":
             self.fence = None
+        self.resume_write_errors(now)
         if self.quarantine.record_failure(plan.changes, failure, now):
             self.write_errors = extend_streak(self.write_errors, failure, now)
         elif self.quarantine.are_failures_explained:
@@ -427,11 +431,23 @@ class ZoneState:
         if failure.kind in ("temporary", "unknown") and not failure.is_isolated:
             self.backoff_end_mono = max(self.backoff_end_mono, now.mono + backoff_s(1, failure))
 
-    def clear_write_failures(self) -> None:
-        """Clear write failures, because the zone is already in its desired state."""
-        self.quarantine.clear()
+    def clear_write_failures(self, now: Now) -> None:
+        """Clear write failures, because nothing is left to write. Dormant ones are set aside."""
+        if not self.quarantine.dormant_names:
+            self.quarantine.clear()
+            self.dormant_errors = None
+        elif self.write_errors is not None and not self.plans_in_flight:
+            self.dormant_errors = (self.write_errors, now.mono)
         if not self.plans_in_flight:
             self.write_errors = None
+
+    def resume_write_errors(self, now: Now) -> None:
+        """Continue the dormant errors. The time without retries does not count as failing."""
+        if self.dormant_errors is not None:
+            streak, dormant_mono = self.dormant_errors
+            since_mono = streak.since_mono + now.mono - dormant_mono
+            self.write_errors = replace(streak, since_mono=since_mono)
+            self.dormant_errors = None
 
     @property
     def current_failure(self) -> FailureStreak | None:
