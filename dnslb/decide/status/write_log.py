@@ -157,7 +157,10 @@ class WriteLogger:
     def on_confirmed_by_read(
         self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now
     ) -> None:
-        changes = [(replace(c, reason=f"{c.reason} ({NO_ACK_NOTE})"), id_) for c, id_, _ in writes]
+        changes = [
+            (replace(write.change, reason=f"{write.change.reason} ({NO_ACK_NOTE})"), write.plan_id)
+            for write in writes
+        ]
         ids = [self._history.id_of(zone, change) for change, _ in changes]
         self._history.record_confirmed_by_read(zone, changes, now)
         self._log_proxied_rrsets(proxied, now)
