@@ -43,6 +43,14 @@ def test_read_that_shows_the_address_ends_the_doubt():
     assert blocked_sentences(sim)[0].startswith(f"{A} is down but not withdrawn from {WWW}")
 
 
+def test_read_that_lacks_the_address_ends_the_alert():
+    sim = sim_with_lost_response(is_applied=True)
+    sim.refuse_reads(None)
+    sim.wait(50)
+    assert "was withdrawn from DNS" in outage_texts(sim)[0]
+    assert blocked_sentences(sim) == []
+
+
 def test_next_process_has_the_same_doubt_until_it_reads_the_zone():
     sim = successor_of(sim_with_lost_response(is_applied=True))
     sim.refuse_reads("timeout")
