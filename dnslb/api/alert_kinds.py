@@ -319,8 +319,7 @@ class Kind(StrEnum):
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
         "certificate expires soon", WARNING, "other",
         "Another certificate expires soon: an endpoint's, an agent's, `client-crt`, `etcd-crt`, "
-        "`healthd-crt` or a kubeconfig's. One from a credential plugin is not checked: dnslb runs "
-        "the plugin again when the API server returns 401.", "Renew it.")
+        "`healthd-crt` or a kubeconfig's, except from a credential plugin.", "Renew it.")
 
     # ------------------------------------------------------------------- held changes and overrides
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
