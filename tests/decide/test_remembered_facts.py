@@ -15,28 +15,21 @@ from dnslb.decide.status.watchdog import failure_recorder
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.interruptions import (
+    WWW,
+    A,
+    B,
+    blocked_sentences,
+    dispute,
+    healthy_sim,
+    remove_and_restore,
+    successor_of,
+)
 
-ZONE, WWW = "example.org", "www.example.org"
-A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
+ZONE = "example.org"
+IP_C, IP_D = "192.0.2.3", "192.0.2.4"
 IPV6 = "2001:db8::1"
 WWW_KEY = RRsetKey(WWW, "A")
-
-
-def healthy_sim(*lbs, **options) -> ControllerSim:
-    sim = ControllerSim(settings(*(lbs or [make_balancer(WWW, A, B)]), **options)).start()
-    sim.vote_all("up")
-    sim.wait(70)
-    return sim
-
-
-def successor_of(sim: ControllerSim) -> ControllerSim:
-    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
-
-
-def remove_and_restore(sim: ControllerSim, *remaining_lbs, absent_s: float = 5.0) -> None:
-    sim.feed(SettingsChanged(settings(*remaining_lbs)))
-    sim.wait(absent_s)
-    sim.feed(SettingsChanged(sim.settings))
 
 
 def verified_for_s(sim: ControllerSim, key: RRsetKey = WWW_KEY) -> float:
@@ -109,10 +102,6 @@ def sim_with_removed_failure() -> ControllerSim:
     return sim
 
 
-def blocked_sentences(sim: ControllerSim) -> list[str]:
-    return [alert.sentence for alert in sim.status.attention if alert.kind == "failover-blocked"]
-
-
 @pytest.mark.parametrize("restart_count", [0, 2])
 def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes(restart_count):
     sim = sim_with_removed_failure()
@@ -155,12 +144,6 @@ def test_last_response_of_a_lagging_name_server_is_passed_to_the_next_verifier()
         sim = successor_of(sim).start()
         response = sim.expected_rrsets_by_zone[ZONE][WWW_KEY].last_response
         assert (response.servers, response.withdrawn_values) == (("ns2",), (A,))
-
-
-def dispute(sim: ControllerSim) -> None:
-    """Let one agent vote A down, one up, and one not at all."""
-    for agent, vote in (("a3", "unknown"), ("a1", "down"), ("a2", "up")):
-        sim.vote(agent, {A: vote, B: "up"})
 
 
 @pytest.mark.parametrize("interruption", ["restart", "removal", "no votes"])

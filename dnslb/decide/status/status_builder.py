@@ -189,7 +189,6 @@ class StatusBuilder:
         alerts += self._failover_alerts
         alerts += self._general_alerts(context, sites, fenced_lease)
         digests = self._active_config.mismatched_config
-        states = self._balancers.vote_tally.states
         self._revision += 1
         self.latest_status = Status(
             revision=self._revision,
@@ -217,12 +216,16 @@ class StatusBuilder:
             withdrawn_by_rrset=dict(self._store.decisions.metadata.withdrawn),
             released_addresses=self._store.decisions.metadata.released,
             released_rrsets=self._released_rrsets(),
-            health_counts={w: states.count(byte) for byte, w in enumerate(VOTE_STATES)},
+            health_counts=self._health_counts(),
             has_lasting_leader=self._leadership.is_attended(now.mono),
             is_writer=is_writer,
             is_state_loaded=self._store.is_loaded,
         )
         return self.latest_status
+
+    def _health_counts(self) -> dict[str, int]:
+        states = self._balancers.vote_tally.states
+        return {state: states.count(byte) for byte, state in enumerate(VOTE_STATES)}
 
     def _list_alerts(
         self, other_alerts: list[StatusAlert], context: PassContext, *, is_starting: bool

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, StateLoaded
 from tests.decide.controller_sim import ControllerSim, make_balancer
-from tests.decide.test_remembered_facts import (
+from tests.decide.interruptions import (
     WWW,
     A,
     B,

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.decide.controller_sim import ControllerSim
-from tests.decide.status.alerts.outage_setup import outage_texts
-from tests.decide.test_remembered_facts import (
+from tests.decide.interruptions import (
     WWW,
     A,
     B,
@@ -14,6 +13,7 @@ from tests.decide.test_remembered_facts import (
     healthy_sim,
     successor_of,
 )
+from tests.decide.status.alerts.outage_setup import outage_texts
 
 UNCERTAIN_TEXT = f"{A} in {WWW} failed and may be in DNS, because a write is not confirmed"
 
