@@ -174,7 +174,6 @@ class PropagationTracker:
                 is_queued = name in self._initially_queued_zones
                 pending_names = frozenset(key.name for key in self._expected.get(name, ()))
                 zone.propagating_names = pending_names if is_queued else None
-                zone.is_fully_served = is_queued and not pending_names
         if is_leader and changed_zones:
             self._start_old_ttl_countdowns(now)
 

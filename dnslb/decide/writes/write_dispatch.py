@@ -270,10 +270,9 @@ class WriteDispatcher:
         }
         quarantine = zone.quarantine
         quarantine.set_pending(plan.changes, failover_names, context.now, self._undecided_addresses)
-        if quarantine.has_failed_changes:
-            zone.resume_write_errors(context.now)
         # Only another plan can show that a dormant withdrawal has become unnecessary.
         plan.unsynced_names |= quarantine.dormant_names
+        plan.replan_mono = min(plan.replan_mono, quarantine.dormant_until_mono)
         self.queue.record_plan(zone, plan)
         zone.write_block = find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []

@@ -14,7 +14,8 @@ A provider that refuses a batch does not say which change is at fault, so the ba
 a unit is refused alone. Within a unit, `reduce_changes` does the same for addresses.
 
 A failed withdrawal that is no longer planned only because health is unknown is *dormant*. It is not
-retried or reported, but its failures and back-off apply again when it is planned again.
+retried or reported, and is sent at once when it is planned again. If that fails too, within
+`DORMANT_S_MAX`, the zone's errors continue.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ _SEARCH_STEPS = 5
 """The number of refused writes in a row after which a search pauses, and its pause doubles."""
 OVERDUE_S = 30.0
 """After this wait, other changes join the failovers, so that flapping cannot starve them."""
+DORMANT_S_MAX = 600.0
+"""How long after its last failure a withdrawal may be dormant; longer than any back-off."""
 _ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
 _AttemptKey = frozenset[str]
 """The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
@@ -176,13 +179,14 @@ class RefusalQuarantine:
         self.failover_names = failovers
         self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
         failed_units = self._dormant | self._suspects
-        self._suspects = {u: suspect for u, suspect in failed_units.items() if u in self._units}
-        self._dormant = {
-            unit: suspect
-            for unit, suspect in failed_units.items()
-            if unit not in self._units
-            and not suspect.withdrawals.isdisjoint(undecided_addresses(unit.name))
-        }
+        self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
+        self._dormant = {}
+        for unit, suspect in failed_units.items():
+            if unit in self._suspects or now.mono >= suspect.failed_mono + DORMANT_S_MAX:
+                continue
+            planned = (a for change in self._units.get(unit, ()) for a in change.withdrawals)
+            if not suspect.withdrawals.isdisjoint((*planned, *undecided_addresses(unit.name))):
+                self._dormant[unit] = suspect
         for unit, suspect in self._suspects.items():
             suspect.retain_pending(_attempt_key(self._units[unit]))
 
@@ -200,9 +204,10 @@ class RefusalQuarantine:
         return {unit.name for unit in self._dormant}
 
     @property
-    def has_failed_changes(self) -> bool:
-        """Whether a pending change was part of a failed write."""
-        return bool(self._suspects)
+    def dormant_until_mono(self) -> float:
+        """When the next dormant withdrawal expires; infinite if there is none."""
+        failure_times = (suspect.failed_mono for suspect in self._dormant.values())
+        return min(failure_times, default=float("inf")) + DORMANT_S_MAX
 
     def note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
@@ -307,6 +312,7 @@ class RefusalQuarantine:
         for unit, subset in by_unit.items():
             lane = lane_by_unit[unit]
             suspect = self._suspects.setdefault(unit, _FailedUnit())
+            self._dormant.pop(unit, None)
             suspect.failed_mono = now.mono
             suspect.withdrawals.update(a for change in subset for a in change.withdrawals)
             if is_refused:
@@ -371,7 +377,7 @@ class RefusalQuarantine:
     def end_backoff(self) -> None:
         """End all back-off, because the cause of the failures may be gone."""
         self._backoffs.clear()
-        for suspect in (*self._suspects.values(), *self._dormant.values()):
+        for suspect in self._suspects.values():
             suspect.not_before_mono = float("-inf")
 
     def next_due_mono(self, mono: float) -> float:

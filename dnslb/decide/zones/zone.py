@@ -152,10 +152,6 @@ class ZoneState:
     """The names and addresses that a read found removed, with the time until which they may be
     cached.
     """
-    is_fully_served: bool = False
-    """Whether every reachable name server has returned all records that dnslb manages
-    in the zone.
-    """
     propagating_names: frozenset[str] | None = None
     """The names whose records the name servers have yet to confirm.
 
@@ -423,7 +419,8 @@ class ZoneState:
         self.is_stale = True
         if failure.kind == "unmarked":
             self.fence = None
-        self.resume_write_errors(now)
+        if not self.quarantine.dormant_names.isdisjoint(c.key.name for c in plan.changes):
+            self._resume_write_errors(now)
         if self.quarantine.record_failure(plan.changes, failure, now):
             self.write_errors = extend_streak(self.write_errors, failure, now)
         elif self.quarantine.are_failures_explained:
@@ -436,18 +433,25 @@ class ZoneState:
         if not self.quarantine.dormant_names:
             self.quarantine.clear()
             self.dormant_errors = None
-        elif self.write_errors is not None and not self.plans_in_flight:
-            self.dormant_errors = (self.write_errors, now.mono)
+        else:
+            self.quarantine.end_backoff()
+            if self.write_errors is not None and not self.plans_in_flight:
+                self.dormant_errors = (self.write_errors, now.mono)
         if not self.plans_in_flight:
             self.write_errors = None
 
-    def resume_write_errors(self, now: Now) -> None:
+    def _resume_write_errors(self, now: Now) -> None:
         """Continue the dormant errors. The time without retries does not count as failing."""
         if self.dormant_errors is not None:
             streak, dormant_mono = self.dormant_errors
             since_mono = streak.since_mono + now.mono - dormant_mono
             self.write_errors = replace(streak, since_mono=since_mono)
             self.dormant_errors = None
+
+    @property
+    def is_fully_served(self) -> bool:
+        """Whether every reachable name server has returned all records that dnslb manages here."""
+        return self.propagating_names == frozenset()
 
     @property
     def current_failure(self) -> FailureStreak | None:

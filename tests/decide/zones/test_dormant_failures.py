@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.alerts.recovery import may_still_be_true
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.zones.quarantine import DORMANT_S_MAX
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -64,14 +65,31 @@ def test_time_without_retries_does_not_make_a_zone_error_critical() -> None:
 
 
 @each_failure
-def test_unknown_health_does_not_reset_the_back_off(failure: Failure) -> None:
-    steady_sim, sim = failing_sim(failure), failing_sim(failure)
-    steady_sim.wait(30)
-    for _ in range(15):
-        sim.vote_all({A: "unknown"})
-        sim.vote_all({A: "down"})
-        sim.wait(2)
-    assert sim.refused_write_count == steady_sim.refused_write_count
+def test_withdrawal_is_sent_at_once_and_without_the_old_error(failure: Failure) -> None:
+    sim = failing_sim(failure)
+    sim.wait(400)
+    sim.vote_all({A: "unknown"})
+    sim.refuse_writes(None)
+    sim.holds_writes = True
+    sim.wait(3)
+    sim.vote_all({A: "down"})
+    assert sim.status.zones[ZONE].is_in_flight
+    assert severities(sim) == []
+
+
+@each_failure
+def test_dormant_failure_expires(failure: Failure) -> None:
+    sim = suspended_sim(failure)
+    sim.wait(DORMANT_S_MAX - 90)
+    assert not has_recovered(sim)
+    sim.wait(40)
+    assert has_recovered(sim)
+
+
+def test_error_of_another_name_does_not_continue_a_dormant_one() -> None:
+    sim = suspended_sim(OUTAGE)
+    sim.vote_all({IP_C: "down"})
+    assert severities(sim) == ["warning"]
 
 
 @each_failure
