@@ -182,7 +182,8 @@ def _is_health_unknown(
         return False
     # A blocked failover without addresses was about a name of unknown health, which has ended.
     if not addresses and kind != Kind.FAILOVER_BLOCKED:
-        addresses = frozenset(e.endpoint.address for e in view.endpoints)
+        suspects = (e for e in view.endpoints if e.verdict.downs or not e.published)
+        addresses = frozenset(e.endpoint.address for e in suspects)
     if entry_of(kind).stops_failover:  # An address that has left DNS needs no failover.
         addresses = addresses.intersection(addresses if view.published is None else view.published)
     # Only the leader reports a blocked failover while it leads.

@@ -332,6 +332,13 @@ def test_possible_failure_resolves_only_with_a_majority_on_its_address(other_vot
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved endpoint may be down ({WWW})"]
 
 
+@pytest.mark.parametrize("kind", ["degraded", "held-withdrawal"])
+def test_restored_alert_does_not_wait_for_an_address_that_has_never_failed(kind):
+    sim = NotifyingController(make_balancer(WWW, A, B)).sim
+    sim.vote_all({A: "unknown"})
+    assert not may_still_be_true(sim.status, (kind, WWW), frozenset())
+
+
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote_all({A: "unknown"})
