@@ -3,7 +3,7 @@
 Only the leader writes it, through the same write gate as DNS, with no wait between the gate's check
 and the first byte (`safety.md` 3.6). If another program keeps replacing the list, rewrites back
 off, because every change makes all agents restart their checks. That back-off and the alerts
-outlast a reload, a change of the list and a lapse of the lease.
+outlast a reload and a lapse of the lease, but a new list never waits.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class MonitorListWorker:
             if not (self._failure_count or self._is_overwritten):
                 await self._wait_for_drift(request)
                 self._is_overwritten = request.monitors == self._stored_list
-            if self._is_overwritten:
+            if self._is_overwritten and request.monitors == self._stored_list:
                 await trio.sleep_until(self._rewrite_due_mono)
             try:
                 is_stored = await self._write_if_changed(request, token)

@@ -225,20 +225,31 @@ async def test_alerts_outlast_a_lapse_of_the_lease_but_not_a_handover(
         assert harness.alert_texts_by_kind == {}
 
 
-@pytest.mark.parametrize("disturbance", ["reload", "new list", "lapse"])
+@pytest.mark.parametrize("disturbance", ["reload", "lapse"])
 async def test_backoff_from_a_competing_writer_outlasts(
     autojump_clock: MockClock, disturbance: str
 ) -> None:
     async with running_list_writer() as harness:
-        for index in range(300):
+        for _ in range(300):
             if disturbance == "lapse":
                 harness.submit_list(term=None)
                 await trio.sleep(0.1)
-            harness.submit_list(NEWER_LIST if disturbance == "new list" and index % 2 else OUR_LIST)
+            harness.submit_list(OUR_LIST)
             await trio.sleep(1)
             harness.store.stored_list.set(FOREIGN_LIST)
             await trio.sleep(1)
         assert len(harness.store.sent_lists) < 20
+        assert list(harness.alert_texts_by_kind) == [CONFLICT_ALERT_KIND]
+
+
+async def test_new_list_does_not_wait_for_a_running_backoff(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        await provoke_conflict(harness)
+        harness.store.stored_list.set(FOREIGN_LIST)
+        await trio.sleep(0.1)
+        harness.submit_list(NEWER_LIST)
+        await trio.sleep(0.1)
+        assert harness.store.stored_list.value == NEWER_LIST
         assert list(harness.alert_texts_by_kind) == [CONFLICT_ALERT_KIND]
 
 
