@@ -44,7 +44,10 @@ class StatusPublishedRecords:
 
     def zone_of(self, name: str) -> str | None:
         views = self._find_views(name)
-        return None if views is None else plain_name(views[1].name)
+        # Until a new writer has read the zone, another one may have changed what is expected.
+        if views is None or views[1].propagating_names is None:
+            return None
+        return plain_name(views[1].name)
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
         views = self._find_views(name)

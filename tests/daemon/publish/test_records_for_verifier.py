@@ -67,6 +67,12 @@ def test_name_stays_ours_through_a_write_or_a_lapse_but_not_a_handover(fields, i
     assert records.withdrawn_as_down() == ({lb_view.name: {"192.0.2.2"}} if is_ours else {})
 
 
+def test_new_writer_keeps_no_mismatch_from_before_it_has_read_the_zone() -> None:
+    zone = replace(VERIFIED_ZONE, propagating_names=None)
+    status = Watchable(writer_status(WWW_LB, zones={zone.name: zone}))
+    assert StatusPublishedRecords(status, [].append).zone_of(WWW_LB.name) is None
+
+
 def test_unknown_records_are_not_taken_for_none() -> None:
     status = Watchable(writer_status(replace(WWW_LB, published=None)))
     assert StatusPublishedRecords(status, [].append).records(WWW_LB.name) is None
