@@ -235,7 +235,7 @@ def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(is_cancel
     assert successors(simulate(sim, 60, background_task=fail_claims)) == expected
 
 
-@pytest.mark.parametrize(("lapse_after_s", "expected"), [(5.0, ["m2"]), (1.0, [])])
+@pytest.mark.parametrize(("lapse_after_s", "expected"), [(5.0, ["m2"]), (3.0, []), (1.0, [])])
 def test_cancelled_writes_move_the_leadership_only_if_they_hung(lapse_after_s, expected):
     sim = HandoverSim(hanging_writes_behaviour("m1"), lease_lapses_after_s=lapse_after_s)
     assert successors(simulate(sim, 60)) == expected

@@ -144,9 +144,9 @@ class HandoverManager:
         provider = self._context.settings().provider_of(zone).name
         if isinstance(result, Failure) and result.is_cancelled:
             # If the lease lapses often, a write that hangs never reaches its timeout.
-            if not (
-                isinstance(event, WriteEnded) and self._is_hung(provider, event.outcome.took_s)
-            ):
+            took_s = event.outcome.took_s if isinstance(event, WriteEnded) else 0.0
+            # Before the first successful write, the provider may just be slow.
+            if not self._is_hung(provider, took_s, default_write_s=HANG_S):
                 return
             result = replace(result, sentence="no response to a write before the lease lapsed")
         is_write = not isinstance(event, ZoneRead)
@@ -155,8 +155,8 @@ class HandoverManager:
         elif result.silent_server or (may_hang and result.kind == "unknown"):
             self._unanswered_calls.record(provider, result, mono_s(), is_write=is_write)
 
-    def _is_hung(self, provider: str, write_s: float) -> bool:
-        return write_s >= max(HANG_S, 2 * self._write_s.get(provider, 0.0))
+    def _is_hung(self, provider: str, write_s: float, default_write_s: float = 0.0) -> bool:
+        return write_s >= max(HANG_S, 2 * self._write_s.get(provider, default_write_s))
 
     def _record_result(self, name: str, result: ZoneReading | WriteReceipt | Failure) -> str:
         provider = self._context.settings().provider_of(name).name
