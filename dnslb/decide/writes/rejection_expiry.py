@@ -6,7 +6,7 @@ for every endpoint. Until then, as after a restart or a leader change, the rejec
 (`safety.md` 4.6).
 
 A name that is no longer configured may return, as when its object is deleted and created again. Its
-rejections stay while dnslb owns records there, and for at least `ABSENCE_S_MAX`.
+rejections stay for `ABSENCE_S_MAX`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,6 @@ class RejectionExpiry:
             name
             for name, since_mono in self._absent_since_mono.items()
             if now_mono >= since_mono + ABSENCE_S_MAX
-            and not any((name, rtype) in decisions.owned for rtype in MANAGED_RTYPES)
         }
 
 

@@ -298,15 +298,11 @@ def test_rejection_survives_a_brief_removal_of_its_name(held: HeldChangeSetup) -
     assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
 
 
-@pytest.mark.parametrize(
-    ("held", "is_owned"), [(set_up_held_adoption, False), (set_up_held_withdrawal, True)]
-)
-def test_rejection_for_a_removed_name_without_our_records_lapses_after_ten_minutes(
-    held: HeldChangeSetup, is_owned: bool
-) -> None:
+@pytest.mark.parametrize("held", [set_up_held_adoption, set_up_held_withdrawal])
+def test_rejection_for_a_removed_name_lapses_after_ten_minutes(held: HeldChangeSetup) -> None:
     sim, _ = sim_with_rejected_change(held)
     sim.feed(SettingsChanged(settings()))
     sim.wait(590)
     assert sim.state.operator.dropped
     sim.wait(20)
-    assert bool(sim.state.operator.dropped) == is_owned
+    assert not sim.state.operator.dropped
