@@ -64,8 +64,8 @@ class FlapDamper:
     """When the address was last known to be healthy."""
     early_failure_mono: float = float("-inf")
     """When a passing check of the address failed, if the address had not become healthy yet."""
-    continued_failure_mono: float = float("-inf")
-    """When a failure began that is older than this damper."""
+    has_continued_failure: bool = False
+    """Whether it has seen a failure that is older than itself."""
     recovered_mono: float | None = None
     """When the address last recovered; None once it has failed again."""
     flaps: int = 0

@@ -105,8 +105,7 @@ def _build_candidates(
         if vote == "down":
             clock = context.failures[address]
             down_due_mono = clock.due_mono(lb.policy.down_after_s)
-            if clock.is_continued:
-                damper.continued_failure_mono = clock.since_mono
+            damper.has_continued_failure |= clock.is_continued
         if (due_mono := damper.settle(lb.policy, in_dns, now, down_due_mono)) is not None:
             context.schedule_evaluation(due_mono)
         state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)

@@ -249,8 +249,16 @@ def _count_endpoints(
             healthy_count += address.endpoint_count
         elif c.state == "unhealthy":
             site = health.lb.site_by_ip.get(c.address, "")
-            ok_mono = max(address.damper.last_ok_mono, address.damper.continued_failure_mono)
-            down.append(DownAddress(c.address, site, address.endpoint_count, ok_mono, c.is_in_dns))
+            damper = address.damper
+            entry = DownAddress(
+                c.address,
+                site,
+                address.endpoint_count,
+                damper.last_ok_mono,
+                c.is_in_dns,
+                is_continued=damper.has_continued_failure,
+            )
+            down.append(entry)
     return healthy_count, total, down
 
 

@@ -253,6 +253,8 @@ class DownAddress(NamedTuple):
     """Whether the address is still in DNS."""
     is_unconfirmed: bool = False
     """Whether another leader's write, of unknown outcome, may have added or removed it."""
+    is_continued: bool = False
+    """Whether its failure is known to be older than this instance's checks."""
 
 
 @dataclass(frozen=True, eq=False)

@@ -216,3 +216,17 @@ def test_outage_alert_knows_a_stored_failure_after_a_restart():
     sim.wait(5)
     (sentence,) = [alert.sentence for alert in sim.status.attention if alert.kind == "outage"]
     assert sentence.startswith(f"{A} in {WWW} failed and was withdrawn from DNS")
+
+
+def test_restart_does_not_split_an_outage_of_stored_and_withdrawn_addresses():
+    other_lb = make_balancer("api.example.org", "192.0.2.3", "192.0.2.4")
+    sim = ControllerSim(settings(make_balancer(WWW, A, B), other_lb)).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    votes = {A: "down", B: "down", "192.0.2.3": "down", "192.0.2.4": "up"}
+    sim.vote_all(votes)
+    sim.wait(60)
+    sim = restarted(sim)
+    sim.vote_all(votes)
+    sim.wait(20)
+    assert [alert.kind for alert in sim.status.attention].count("outage") == 1

@@ -206,7 +206,11 @@ class _OutageFormatter:
 
     def _failures(self, outage: Outage, *, location: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
-        has_failure_time = outage.start_mono > -math.inf
+        has_failure_time = outage.start_mono > -math.inf or any(
+            failure.is_continued and failure.address in outage.addresses
+            for name in outage.by_lb
+            for failure in self.views_by_name[name].down_addresses
+        )
         address = next(iter(outage.addresses))
         name = next(iter(outage.by_lb))
         if _has_single_address(outage):
