@@ -258,12 +258,37 @@ class Oracle:
         for value in after - before:
             history.published_at_by_address[value] = now
             is_forbidden = bounds.forbidden_from.get(value, NEVER) < stale_cutoff
-            if is_forbidden and not self._is_standby_of_old_file(copy, value):
+            if is_forbidden and not (
+                self._is_standby_of_old_file(copy, value)
+                or self._is_standby_of_unwritten_primaries(copy, value, before, stale_cutoff)
+            ):
                 raise Violation("published", f"{change_text}, but {value} must not be published")
         # Row: "no address is healthy".
         may_be_empty = copy.name.when_all_down == "none" and bounds.usable_from > stale_cutoff
         if not after and not may_be_empty:
             raise Violation("empty", change_text)
+
+    def _is_standby_of_unwritten_primaries(
+        self, copy: ProviderCopy, value: str, published_values: set[str], stale_cutoff: float
+    ) -> bool:
+        """Return whether a healthy standby may serve, as no primary is in DNS or known to be up.
+
+        That needs a refused primary, and a blind spot. See `best_priority` in rule 4.3.
+        """
+        balancer = copy.balancer
+        refusals = self.obstacle_tracker.exemptions_by_copy[copy].refused_until_by_address
+        primaries = {entry.value for entry in balancer.listed_entries if not entry.priority}
+        is_healthy_standby = any(
+            entry.value == value and self.expectations.usable_from(balancer, entry) < NEVER
+            for entry in balancer.listed_entries
+            if entry.priority
+        )
+        return (
+            is_healthy_standby
+            and balancer.blind_spots.all.end > stale_cutoff
+            and primaries.isdisjoint(published_values)
+            and any(refusals.get(primary, LONG_AGO) > stale_cutoff for primary in primaries)
+        )
 
     def _is_standby_of_old_file(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an outdated leader, whose own primaries have failed, may add a standby.
