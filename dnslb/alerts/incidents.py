@@ -220,8 +220,8 @@ class IncidentLog:
             group = self._group_by_key.get(key)
             if group is not None and group.members[key] in ("critical", problem.severity):
                 continue
-            if (outage := self._continued_outage(problem)) is not None:
-                group = outage
+            if (continued := self._continued_incident(problem)) is not None:
+                group = continued
             elif problem.root != key:
                 root_group = waiting.get(problem.root, self._group_by_key.get(problem.root))
                 if group not in (None, root_group):
@@ -237,7 +237,7 @@ class IncidentLog:
                 self._add(key, group, now)
         return waiting
 
-    def _continued_outage(self, problem: Problem) -> _Group | None:
+    def _continued_incident(self, problem: Problem) -> _Group | None:
         """Return the incident that has paged for a name whose health is now unknown."""
         if (key := problem.continues) is None or (group := self._group_by_key.get(key)) is None:
             return None

@@ -64,7 +64,7 @@ class Problem(NamedTuple):
     suspects: frozenset[str] = frozenset()
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
     continues: Key | None = None
-    """For an alert about a name of unknown health, the outage that it would keep from resolving."""
+    """For an alert about a name of unknown health, the problem that it keeps from resolving."""
     error: str = ""
     """For a provider's failure, the evidence of its exact error."""
 
@@ -238,14 +238,21 @@ class _ProblemBuilder:
             )
             if alert.kind == Kind.POSSIBLY_DOWN:
                 problem = problem._replace(addresses=_possibly_down_addresses(view))
-            if alert.kind == Kind.FAILOVER_BLOCKED and view.state == "unknown" and not view.living:
-                problem = problem._replace(continues=(Kind.ALL_DOWN, alert.subject))
+            if alert.kind == Kind.FAILOVER_BLOCKED:
+                problem = problem._replace(continues=self._continued_problem(view))
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""
         entry = entry_of(alert.kind)
         if alert.severity == "critical" and entry.scope == "all" and entry.stops_failover:
             problem = problem._replace(suspects=self._suspects)
         return problem._replace(harm=harm, is_blocking=self._is_blocking(alert))
+
+    def _continued_problem(self, view: LoadBalancerView) -> Key | None:
+        """Return the problem of a name that its unknown health has replaced, if any."""
+        zone = self._status.zones.get(view.zone or "")
+        if zone is not None and view.name in zone.dormant_names:
+            return Kind.ZONE_ERROR, zone.name
+        return (Kind.ALL_DOWN, view.name) if view.state == "unknown" and not view.living else None
 
     def _is_blocking(self, alert: StatusAlert) -> bool:
         entry = entry_of(alert.kind)

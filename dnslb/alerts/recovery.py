@@ -116,7 +116,7 @@ def may_still_be_true(
         return lacks_quorum(status)
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
-    if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.has_dormant_failure:
+    if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.dormant_names:
         return True
     if entry.scope == "zone":
         return _is_zone_unknown(status, subject.partition(" ")[0])

@@ -339,6 +339,17 @@ def test_restored_alert_does_not_wait_for_an_address_that_has_never_failed(kind)
     assert not may_still_be_true(sim.status, (kind, WWW), frozenset())
 
 
+def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    notifier.sim.refuse_writes(Failure("refused", "HTTP 403"))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(15) == ["firing zone error (example.org)"]
+    notifier.sim.vote_all({A: "unknown"})
+    notifier.collect_incidents(40)
+    (incident,) = notifier.log.incidents
+    assert ("failover-blocked", WWW, "critical") in incident.problems
+
+
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote_all({A: "unknown"})

@@ -56,7 +56,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         name=zone.name,
         last_read_wall=zone.read_wall,
         is_stale=not zone.is_current,
-        has_dormant_failure=bool(zone.quarantine.dormant_names),
+        dormant_names=frozenset(zone.quarantine.dormant_names),
         last_success_wall=zone.last_success_wall,
         is_in_flight=bool(zone.plans_in_flight),
         failure_count=failure_streak.failures if failure_streak else 0,

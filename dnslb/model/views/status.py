@@ -432,8 +432,8 @@ class ZoneView:
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""
     is_stale: bool = False
     """Whether the zone must be read before any change can be planned."""
-    has_dormant_failure: bool = False
-    """Whether a withdrawal has failed, and is not retried only because health is unknown."""
+    dormant_names: frozenset[str] = frozenset()
+    """The names whose withdrawal has failed, and is not retried only because health is unknown."""
     lame_servers: tuple[str, ...] = ()
     """The entries of ``unqueried_servers`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
