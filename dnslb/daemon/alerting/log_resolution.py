@@ -105,6 +105,9 @@ def missing_evidence(alert: StatusAlert, fields: Mapping[str, str], status: Stat
         agent.name == alert.subject and not agent.fresh for agent in status.agents
     ):
         return f"agent {alert.subject} is not reporting"
+    zone = status.zones.get(alert.subject) if alert.kind == Kind.ZONE_ERROR else None
+    if zone and zone.dormant_names:
+        return f"unknown health suspends the change of {min(zone.dormant_names)}"
     lb_view = status.loadbalancers.get(alert.subject) if alert.kind == Kind.NO_ZONE else None
     if lb_view and lb_view.zone is None and _is_firing(status, Kind.ZONE_UNKNOWN):
         return f"the zone lookup for {lb_view.name} is failing"

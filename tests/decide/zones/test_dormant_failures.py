@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.alerts.recovery import may_still_be_true
+from dnslb.daemon.alerting.log_resolution import missing_evidence
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.zones.quarantine import DORMANT_S_MAX
 from dnslb.model.dns.records import Failure
@@ -115,3 +116,12 @@ def test_other_failover_does_not_wait_and_disproves_only_an_outage(failure: Fail
     sim.refuse_writes(None)
     sim.vote_all({IP_C: "down"})
     assert (sim.dns(API), has_recovered(sim)) == ((IP_D,), failure is OUTAGE)
+
+
+def test_log_does_not_call_a_dormant_error_resolved() -> None:
+    sim = failing_sim(REFUSAL)
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "zone-error")
+    sim.vote_all({A: "unknown"})
+    assert missing_evidence(alert, {}, sim.status) == f"unknown health suspends the change of {WWW}"
+    sim.vote_all({A: "up"})
+    assert missing_evidence(alert, {}, sim.status) is None

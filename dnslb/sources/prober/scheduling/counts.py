@@ -60,5 +60,5 @@ class LatenessDetector:
             return None
         return (
             f"health checks are falling behind: about {misses / (new_starts + misses):.0%} of "
-            "them are skipped because this machine is overloaded"
+            "them are skipped because this machine is overloaded, or dnslb was suspended"
         )
