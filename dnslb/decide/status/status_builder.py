@@ -64,7 +64,7 @@ from dnslb.model.views.status import (
     ZoneView,
     alert_sort_key,
 )
-from dnslb.model.votes.health import VOTE_STATES
+from dnslb.model.votes.health import VOTE_STATES, VerdictState
 
 _STATUS_INTERVAL_S = 0.2
 """The minimum time between two status updates when there are more than `UNBATCHED_NAMES_MAX` names.
@@ -223,7 +223,7 @@ class StatusBuilder:
         )
         return self.latest_status
 
-    def _health_counts(self) -> dict[str, int]:
+    def _health_counts(self) -> dict[VerdictState, int]:
         states = self._balancers.vote_tally.states
         return {state: states.count(byte) for byte, state in enumerate(VOTE_STATES)}
 
