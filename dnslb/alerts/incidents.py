@@ -239,9 +239,11 @@ class IncidentLog:
 
     def _continued_incident(self, problem: Problem) -> _Group | None:
         """Return the incident that has paged for a name whose health is now unknown."""
-        if (key := problem.continues) is None or (group := self._group_by_key.get(key)) is None:
-            return None
-        return group if group.members[key] == "critical" else None
+        for key in problem.continues:
+            group = self._group_by_key.get(key)
+            if group is not None and group.members[key] == "critical":
+                return group
+        return None
 
     def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
         """Return the open incident that has every cause of a problem, or quoted it as obstacle."""

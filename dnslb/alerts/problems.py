@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Container, Mapping, Set as AbstractSet
+from collections.abc import Container, Iterator, Mapping, Set as AbstractSet
 from typing import NamedTuple
 
 from dnslb.alerts.labels import with_shown_subject
@@ -63,8 +63,8 @@ class Problem(NamedTuple):
     """For an effect of an outage, the sites that failed, and the addresses that have no site."""
     suspects: frozenset[str] = frozenset()
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
-    continues: Key | None = None
-    """For an alert about a name of unknown health, the problem that it keeps from resolving."""
+    continues: tuple[Key, ...] = ()
+    """For an alert about a name of unknown health, the problems that it keeps from resolving."""
     error: str = ""
     """For a provider's failure, the evidence of its exact error."""
 
@@ -239,7 +239,7 @@ class _ProblemBuilder:
             if alert.kind == Kind.POSSIBLY_DOWN:
                 problem = problem._replace(addresses=_possibly_down_addresses(view))
             if alert.kind == Kind.FAILOVER_BLOCKED:
-                problem = problem._replace(continues=self._continued_problem(view))
+                problem = problem._replace(continues=tuple(self._continued_problems(view)))
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""
         entry = entry_of(alert.kind)
@@ -247,12 +247,13 @@ class _ProblemBuilder:
             problem = problem._replace(suspects=self._suspects)
         return problem._replace(harm=harm, is_blocking=self._is_blocking(alert))
 
-    def _continued_problem(self, view: LoadBalancerView) -> Key | None:
-        """Return the problem of a name that its unknown health has replaced, if any."""
+    def _continued_problems(self, view: LoadBalancerView) -> Iterator[Key]:
+        """Yield the problems of a name that its unknown health may have replaced."""
+        if view.state == "unknown" and not view.living:
+            yield Kind.ALL_DOWN, view.name
         zone = self._status.zones.get(view.zone or "")
         if zone is not None and view.name in zone.dormant_names:
-            return Kind.ZONE_ERROR, zone.name
-        return (Kind.ALL_DOWN, view.name) if view.state == "unknown" and not view.living else None
+            yield Kind.ZONE_ERROR, zone.name
 
     def _is_blocking(self, alert: StatusAlert) -> bool:
         entry = entry_of(alert.kind)

@@ -249,7 +249,7 @@ class IncidentTracker:
             problem.root
             for key, problem in critical.items()
             if key[0] in _GUARANTEE_KINDS
-            if covered_keys.isdisjoint((key, problem.root, problem.continues))
+            if covered_keys.isdisjoint((key, problem.root, *problem.continues))
             if not self._is_local(problem.root[0], problem.severity)
             if not self._joins_cluster_incident(problems.get(problem.root, problem))
         }

@@ -274,7 +274,7 @@ def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_coun
     # A CNAME whose target is unknown has that state even if another target is healthy.
     view = replace(status.loadbalancers[WWW], living=healthy_count)
     problems = problems_by_key(replace(status, loadbalancers={WWW: view}))
-    assert problems["failover-blocked", WWW].continues == outage
+    assert problems["failover-blocked", WWW].continues == ((outage,) if outage else ())
 
 
 def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title():
@@ -348,6 +348,16 @@ def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     notifier.collect_incidents(40)
     (incident,) = notifier.log.incidents
     assert ("failover-blocked", WWW, "critical") in incident.problems
+
+
+def test_unknown_health_continues_an_outage_despite_a_failed_write():
+    notifier = NotifyingController(make_balancer(WWW, A, B, when_all_down="none"))
+    notifier.sim.refuse_writes(Failure("temporary", "HTTP 500"))
+    notifier.sim.vote_all("down")
+    assert notifier.collect_incidents(13) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all("unknown")
+    assert f"firing failover blocked ({WWW})" not in notifier.collect_incidents(90)
+    assert "failover-blocked" in notifier.sim.alert_kinds()
 
 
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():

@@ -51,7 +51,7 @@ def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, messa
     tracker.set_stored_incidents(leader.tracker.shared_log.incidents)
     key = (Kind.FAILOVER_BLOCKED, name)
     alert = StatusAlert.new("critical", *key, "bad", "look")
-    problems = {key: Problem(alert, key, continues=(Kind.ALL_DOWN, name))}
+    problems = {key: Problem(alert, key, continues=((Kind.ALL_DOWN, name),))}
     for second in range(15):
         now = START.advanced_by(second)
         tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)

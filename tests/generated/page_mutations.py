@@ -175,7 +175,7 @@ def _worsen_with_any_failure(log: IncidentLog, group: Any, now: Now) -> None:
 def _update_ignoring_unknown_health(
     log: IncidentLog, problems: Any, now: Now, is_ignored: Any, _: object
 ) -> None:
-    unlinked = {key: problem._replace(continues=None) for key, problem in problems.items()}
+    unlinked = {key: problem._replace(continues=()) for key, problem in problems.items()}
     _UPDATE(log, unlinked, now, is_ignored)
 
 
