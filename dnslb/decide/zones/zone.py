@@ -445,7 +445,8 @@ class ZoneState:
         if self.dormant_errors is not None:
             streak, dormant_mono = self.dormant_errors
             since_mono = streak.since_mono + now.mono - dormant_mono
-            self.write_errors = replace(streak, since_mono=since_mono)
+            if self.write_errors is None or since_mono < self.write_errors.since_mono:
+                self.write_errors = replace(streak, since_mono=since_mono)
             self.dormant_errors = None
 
     @property

@@ -125,3 +125,14 @@ def test_log_does_not_call_a_dormant_error_resolved() -> None:
     assert missing_evidence(alert, {}, sim.status) == f"unknown health suspends the change of {WWW}"
     sim.vote_all({A: "up"})
     assert missing_evidence(alert, {}, sim.status) is None
+
+
+def test_dormant_errors_do_not_replace_older_ones() -> None:
+    sim = failing_sim(OUTAGE)
+    sim.vote_all({A: "unknown"})
+    sim.wait(5)
+    sim.vote_all({IP_C: "down"})
+    sim.wait(120)
+    sim.vote_all({A: "down"})
+    sim.wait(3)
+    assert severities(sim) == ["critical"]
