@@ -91,11 +91,7 @@ def _describe_new_names(status: Status) -> Iterator[str]:
 
 def _describe_uncertain_records(status: Status) -> Iterator[str]:
     lb_views = _in_service(status)
-    if unconfirmed_names := [
-        lb.name
-        for lb in lb_views
-        if any(addr.is_unconfirmed and not addr.published for addr in lb.down_addresses)
-    ]:
+    if unconfirmed_names := [lb.name for lb in lb_views if _may_have_gained_failure(lb)]:
         names_text = join_limited(unconfirmed_names, _SHOWN_MAX)
         yield f"an unconfirmed write may have added a failed address to {names_text}"
     if empty_names := {lb_view.name for lb_view in lb_views if lb_view.published == ()}:
@@ -112,6 +108,10 @@ def _describe_uncertain_records(status: Status) -> Iterator[str]:
             yield f"{lb.name} points to {address}, which is not one of its endpoints"
     if unread_count := sum(lb_view.published is None for lb_view in lb_views):
         yield f"the records of {plural(unread_count, 'name')} have not been read"
+
+
+def _may_have_gained_failure(lb: LoadBalancerView) -> bool:
+    return any(address.is_unconfirmed and not address.published for address in lb.down_addresses)
 
 
 def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> str:

@@ -127,13 +127,7 @@ class FailureClocks:
             if now.mono >= old_clock.expires_mono or (old_clock.is_copy and address not in stored):
                 del clocks[address]
                 self.revision += 1
-        stored = {
-            address: row
-            for address, row in stored.items()
-            # A row's expiry ends no failure that counts already; only a lack of checks does.
-            if address in clocks or not row.is_expired(now)
-            if not self.recoveries.has_recovered(lb.name, address, row, now)
-        }
+        stored = self._current_rows(lb.name, stored, now)
         is_confirmed = confirmed_states == cast_states
         confirmed = cast if is_confirmed else address_states(endpoints, confirmed_states)
         for address, state in cast.items():
@@ -150,6 +144,18 @@ class FailureClocks:
         if not clocks:
             del self._by_name[lb.name]
         return min([due_mono, *(clock.expires_mono for clock in clocks.values())])
+
+    def _current_rows(
+        self, name: str, stored: Mapping[str, StoredFailure], now: Now
+    ) -> dict[str, StoredFailure]:
+        """Return the stored failures of a name that have neither expired nor recovered."""
+        return {
+            address: row
+            for address, row in stored.items()
+            # A row's expiry ends no failure that counts already; only a lack of checks does.
+            if address in self._by_name[name] or not row.is_expired(now)
+            if not self.recoveries.has_recovered(name, address, row, now)
+        }
 
     def _count_remembered(
         self,

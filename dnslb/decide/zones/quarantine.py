@@ -100,6 +100,11 @@ class _FailedUnit:
     streak: FailureStreak | None = None
     """Its failures since it is known to be their cause; None until then."""
 
+    def record_failure(self, changes: Sequence[Change], now: Now) -> None:
+        """Record that ``changes`` were part of a failed write."""
+        self.failed_mono = now.mono
+        self.withdrawals.update(address for change in changes for address in change.withdrawals)
+
     def record_refusal(self, changes: Sequence[Change]) -> None:
         """Record that ``changes`` were part of a refused write."""
         self.is_refused = True
@@ -313,8 +318,7 @@ class RefusalQuarantine:
             lane = lane_by_unit[unit]
             suspect = self._suspects.setdefault(unit, _FailedUnit())
             self._dormant.pop(unit, None)
-            suspect.failed_mono = now.mono
-            suspect.withdrawals.update(a for change in subset for a in change.withdrawals)
+            suspect.record_failure(subset, now)
             if is_refused:
                 suspect.record_refusal(subset)
             elif lane.risk is _RiskLevel.RETRY and len(by_unit) == 1:
