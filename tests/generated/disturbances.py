@@ -180,13 +180,13 @@ class Disturbances:
         truth.are_agents_restarting = True
         await self._runner.installation.apply_truth()
         while truth.now() < back_at:
-            self._expectations.on_agents_reconnect()
+            self._expectations.on_agents_reconnect("inconclusive")
             if lost_s > REPORT_MAX_AGE_S:
                 self._oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.FEW_AGENTS)
             await self._runner.tick()
         truth.are_agents_restarting = False
         await self._runner.installation.apply_truth()
-        self._expectations.on_agents_reconnect()
+        self._expectations.on_agents_reconnect("inconclusive")
 
     async def _strike_disk(self) -> None:
         """Fill the disk again after a cleanup. dnslb has had the time to reserve what it needs."""

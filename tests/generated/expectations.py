@@ -106,14 +106,14 @@ class ExpectationModel:
             for balancer in self.truth.balancers_by_name.values():
                 self.on_checks_restart(balancer, blind_from, now, "restart")
 
-    def on_agents_reconnect(self) -> None:
+    def on_agents_reconnect(self, cause: Cause = "restart") -> None:
         """Row: "the first round of checks"."""
         if not self.truth.scenario.agents:
             return
         now = self.truth.now()
         self.agents_ready_from = now + AGENT_SYNC_INTERVAL_S + SLACK_S
         for balancer in self.truth.balancers_by_name.values():
-            self.on_new_checks(balancer, now, self.agents_ready_from, "restart")
+            self.on_new_checks(balancer, now, self.agents_ready_from, cause)
 
     def on_new_checks(
         self, balancer: Balancer, start: float, known_at: float, cause: Cause = "checks"
