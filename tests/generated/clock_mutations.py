@@ -15,6 +15,7 @@ from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import Lease
+from dnslb.model.votes.health import DOWN, UP
 from tests.generated.generator import generate_scenario
 from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
 from tests.generated.page_mutations import Mutation, count_undetected
@@ -28,6 +29,10 @@ _real_end_of_down_after = FailoverWatchdog._end_of_down_after
 def _forget_failures(
     clocks: FailureClocks, lbs_by_name: Mapping[str, LoadBalancer], now: Now
 ) -> Iterator[None]:
+    for name, clocks_by_address in clocks._by_name.items():
+        # Otherwise the stored failures would bring the clocks back.
+        for state in (UP, DOWN):
+            clocks.recoveries.observe(name, dict.fromkeys(clocks_by_address, state), (), now)
     clocks._by_name.clear()
     yield
 
@@ -100,7 +105,7 @@ FINDING_SEEDS = {
     "a changed check restarts the deadline of the guarantee": (213, "silent"),
     "leader changes restart the deadline of the guarantee": (325, "silent"),
     "a leader that regains its lease waits for a previous leader": (673, "missing"),
-    "a full disk blocks the first failover": (168, "No space left"),
+    "a full disk blocks the first failover": (671, "No space left"),
     "a full disk blocks the first failover of a Raft cluster": (1885, "disk is full"),
     "the holder of a Lease does not report a name that its old file lacks": (2137, "silent"),
 }
