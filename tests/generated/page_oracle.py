@@ -345,6 +345,7 @@ class PageOracle:
                 if _alert_key(linked.root_cause) in page.named_keys
             )
             page.covered_keys.update(self._unknown_outages(page, blocked_subjects))
+            page.covered_keys.update(self._suspended_writes(page, blocked_subjects))
             page.covered_keys.update(self._blocked_by_same_fault(page, alerts))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
 
@@ -372,6 +373,18 @@ class PageOracle:
         for copy in self._ground_truth.copies_by_key.values():
             subjects = blocked_subjects & {copy.key, "more"}
             is_in_page = ("all-down", copy.key) in keys or _has_causes_of(page, copy.balancer)
+            if subjects and is_in_page and self._recovery_model.may_be_unknown(copy.name.fqdn):
+                yield from (("failover-blocked", subject) for subject in {copy.key, *subjects})
+
+    def _suspended_writes(self, page: _Page, blocked_subjects: set[str]) -> Iterator[AlertKey]:
+        """Yield the blocked failovers whose unknown health may continue a page's failed write."""
+        if not blocked_subjects or _PROVIDER not in page.families:
+            return
+        exemptions_by_copy = self._oracle.obstacle_tracker.exemptions_by_copy
+        for copy in self._ground_truth.copies_by_key.values():
+            subjects = blocked_subjects & {copy.key, "more"}
+            has_failed = exemptions_by_copy[copy].faulty_at >= page.sent_at - PAGE_DEADLINE_S
+            is_in_page = has_failed and _has_fault(page.causes, {copy.provider})
             if subjects and is_in_page and self._recovery_model.may_be_unknown(copy.name.fqdn):
                 yield from (("failover-blocked", subject) for subject in {copy.key, *subjects})
 
