@@ -28,10 +28,17 @@ class HoldDownTracker:
         # For each problem, when it was seen firing and for how many seconds that counts.
         self._samples_by_key: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
         self._last_sample_mono = 0.0
+        self._previous_sample_mono = 0.0
 
     def record_sample(self, severity_by_key: Mapping[Key, Severity], mono: float) -> None:
-        """Record which problems are firing now. Call this every `SAMPLE_S`."""
-        prev_mono, self._last_sample_mono = self._last_sample_mono, mono
+        """Record which problems are firing now. Call this every `SAMPLE_S`.
+
+        Several calls at one time may each record some of the problems.
+        """
+        if mono != self._last_sample_mono:
+            self._previous_sample_mono = self._last_sample_mono
+            self._last_sample_mono = mono
+        prev_mono = self._previous_sample_mono
         for sample_key in severity_by_key.items():
             samples = self._samples_by_key.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono

@@ -33,6 +33,19 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
     assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent
 
 
+@pytest.mark.parametrize("has_lasting_leader", [True, False])
+def test_hold_down_continues_when_a_problem_moves_to_the_other_log(has_lasting_leader):
+    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker.start((), START)
+    problems = {ALL_DOWN: Problem(StatusAlert.new("critical", *ALL_DOWN, "bad", "look"), ALL_DOWN)}
+    for second in range(60, 70):
+        now = START.advanced_by(second)
+        assert list(tracker.due(now, None)) == []
+        is_lasting = has_lasting_leader == (second < 65)
+        tracker.update(problems, now, is_leader=True, can_send=True, has_lasting_leader=is_lasting)
+    assert len(list(tracker.due(now, None))) == 1
+
+
 def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
     earlier, _ = leader_with_unstored_page(ALL_DOWN)
     tracker = IncidentTracker((), "example", lambda: 1, START)
