@@ -360,6 +360,18 @@ def test_unknown_health_continues_an_outage_despite_a_failed_write():
     assert "failover-blocked" in notifier.sim.alert_kinds()
 
 
+def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    sim = notifier.sim
+    sim.refuse_writes(Failure("refused", "HTTP 403"))
+    failed_wall = sim.now.wall
+    sim.vote_all({A: "down"})
+    removed = make_balancer(WWW, A).endpoints
+    sim.feed(SettingsChanged(settings(replace(make_balancer(WWW, B), removed=removed))))
+    notifier.collect_incidents(35)
+    assert problems_by_key(sim.status)["failover-blocked", WWW].failed_wall == failed_wall
+
+
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote_all({A: "unknown"})

@@ -778,6 +778,19 @@ REGRESSION_SCENARIOS = {
         provider="exec",
         verifies=False,
     ),
+    "short-lived holders of a Lease never page for a removed, failed address": Scenario(
+        9406307,
+        www_names(1, 2, source="file"),
+        (
+            START_STEP,
+            disturb("kill", 8.4),
+            fail(2, 5),
+            Step("replace", 2, WWW, "3", 110),
+        ),
+        provider="exec",
+        members=2,
+        lease_s=5,
+    ),
     "writes that a stalled leader cancels become a critical error of the zone": Scenario(
         9405006,
         (Name("n0", (2, 6), check="bare", existing="same", down_after=5),),

@@ -186,6 +186,11 @@ class BalancerHealth:
         down = (a.address for a in self.addresses if a.best_role(self.states)[1] == DOWN)
         return {a: clocks[a].since_wall for a in down if a not in self.lb.visits.unseen}
 
+    def removed_down_since(self, clocks: Mapping[str, FailureClock]) -> dict[str, float]:
+        """Return the same for the removed addresses that a majority votes down."""
+        addresses = clocks.keys() & {endpoint.address for endpoint in self.lb.removed}
+        return {a: clocks[a].since_wall for a in addresses if clocks[a].counting_mono is not None}
+
     def since_wall_by_clocks(self, clocks: Mapping[str, FailureClock]) -> list[float]:
         """Return ``since_wall``, with each failed check dating from its address's failure."""
         down_since = self.down_since_by_address(clocks)

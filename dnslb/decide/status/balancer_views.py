@@ -143,6 +143,7 @@ class BalancerPresenter:
             sites=_count_by_site(lb.site_by_ip, candidates) if lb.site_by_ip else {},
             down_addresses=tuple(failures),
             down_since=health.down_since_by_address(context.failures) if context.failures else {},
+            removed_down_since=health.removed_down_since(context.failures) if lb.removed else {},
             failure=_describe_failure(health, failures[0].address, votes) if failures else "",
             overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,

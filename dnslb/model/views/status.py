@@ -310,6 +310,8 @@ class LoadBalancerView:
     """The wall-clock time at which each address that is voted down went down, regardless of
     overrides.
     """
+    removed_down_since: Mapping[str, float] = field(default_factory=dict)
+    """The same for the addresses that are no longer listed, but still checked."""
     ttl_min: int = 0
     """The zone's minimum TTL, as reported by the provider or shown by a write; 0 if unknown."""
     owned_ttl: int | None = None
