@@ -60,12 +60,13 @@ class _FailedAddresses(NamedTuple):
 
 def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
     for lb in status.loadbalancers.values():
-        if not lb.down_since or lb.is_unserved:
+        if not (lb.down_since or lb.removed_down_since) or lb.is_unserved:
             continue
+        down_since = {**lb.down_since, **lb.removed_down_since}
         zone = status.zones.get(lb.zone or "")
-        addresses = [a for a in lb.down_since if a in served_addresses(lb, rtype_of(a), zone)]
+        addresses = [a for a in down_since if a in served_addresses(lb, rtype_of(a), zone)]
         if addresses:
-            down_since_wall = min(lb.down_since[address] for address in addresses)
+            down_since_wall = min(down_since[address] for address in addresses)
             is_observed = bool(zone and zone.has_responding_server)
             yield _FailedAddresses(down_since_wall, lb.name, tuple(addresses), is_observed)
 
