@@ -154,9 +154,19 @@ def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Sta
     lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.LOOPBACK_PUBLISHED else None
     if lb and any(e.endpoint.address in LOCAL_ONLY_ADDRESSES for e in lb.endpoints):
         return "the address is still configured, but is not in use now"
+    lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.FAILOVER_BLOCKED else None
+    if lb and _may_serve_failure(alert, lb):
+        return "the failed address is not known to have left DNS"
     # A follower's outage alert gives way to the leader's, which may have another subject.
     addresses = fields.get("address", "").split(",")
     for lb in _affected_lb_views(alert, fields, status) if alert.kind == OUTAGE else ():
         if any(down_address.address in addresses for down_address in lb.down_addresses):
             return "the failure is now reported in another alert"
     return None
+
+
+def _may_serve_failure(alert: StatusAlert, lb: LoadBalancerView) -> bool:
+    """Return whether one of an alert's failed addresses is still down, and may be in DNS."""
+    down_addresses = lb.down_since.keys() | lb.removed_down_since.keys()
+    addresses = down_addresses.intersection(alert.facts.failed if alert.facts else ())
+    return bool(addresses if lb.published is None else addresses.intersection(lb.published))
