@@ -82,6 +82,10 @@ class _Group:
     first_suspects: frozenset[str] = frozenset()
     """The `Problem.suspects` when it opened, which are no reason to send it again."""
 
+    def has_cause_of(self, problem: Problem) -> bool:
+        """Return False for an alert with a new root cause, which is notified by itself."""
+        return problem.root in self.members
+
     def update(self, **changes: object) -> None:
         self.incident = replace(self.incident, **changes)  # type: ignore[arg-type]
 
@@ -413,7 +417,7 @@ class IncidentLog:
             group.undelivered.clear()
             return
         for key, severity in group.members.items():
-            if self._fires(key, severity):
+            if self._fires(key, severity) and group.has_cause_of(self._problems[key]):
                 group.undelivered[key] = (self._problems[key], now.wall)
 
     def _firing(self, keys: Iterable[Key]) -> list[Problem]:
@@ -448,7 +452,8 @@ class IncidentLog:
     def _alerts_to_send(self, group: _Group) -> tuple[StatusAlert, ...]:
         """Return an incident's firing alerts, and those that ended before they were delivered."""
         incident = group.incident
-        by_key = {key_of(alert): alert for alert in shown_alerts(self._firing(group.members))}
+        firing = filter(group.has_cause_of, self._firing(group.members))
+        by_key = {key_of(alert): alert for alert in shown_alerts(firing)}
         for alert in self._ended_alerts(group):
             newer_alert = by_key.get(key_of(alert))
             if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:

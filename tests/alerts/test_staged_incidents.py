@@ -11,6 +11,8 @@ from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.problems import problem_inputs, problems_by_key
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
 from dnslb.alerts.root_causes import link_to_root_causes
+from dnslb.control.served_records import served_dns_message
+from dnslb.daemon.alerting.log_resolution import still_true_reason
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
@@ -370,6 +372,32 @@ def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
     sim.feed(SettingsChanged(settings(replace(make_balancer(WWW, B), removed=removed))))
     notifier.collect_incidents(35)
     assert problems_by_key(sim.status)["failover-blocked", WWW].failed_wall == failed_wall
+    assert served_dns_message(sim.status)["dead_in_dns"]["addresses"] == 1
+
+
+def test_log_does_not_resolve_a_blocked_failover_that_is_left_to_the_leader():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    sim = notifier.sim
+    sim.refuse_writes(Failure("refused", "HTTP 403"))
+    sim.vote_all({A: "down"})
+    notifier.collect_incidents(35)
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "failover-blocked")
+    assert still_true_reason(alert, {}, sim.status)
+    sim.vote_all({A: "up"})
+    assert still_true_reason(alert, {}, sim.status) is None
+
+
+def test_delayed_page_does_not_report_the_cause_of_another_incident():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    sim = notifier.sim
+    sim.vote_all("down")
+    notifier.collect_incidents(20, should_deliver=False)
+    for _ in range(130):
+        sim.wait(1)
+        notifier.sample(should_deliver=False)
+    messages = notifier.log.due_messages(sim.now)
+    kinds = [[alert.kind for alert in message.alerts] for message in messages]
+    assert kinds[:2] == [["outage"], ["no-quorum-of-agents"]]
 
 
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():
