@@ -791,6 +791,20 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=5,
     ),
+    "a last resort in place of the standby renews the deadline of a name that is down": Scenario(
+        9406649,
+        www_names(1, standby=(2,)),
+        (
+            START_STEP,
+            fail(1, 5),
+            DENY_STEP,
+            fail(2, 15),
+            Step("repair", wait=0),
+            Step("sync", wait=21),
+            disturb("agents", 2),
+            Step("wait", wait=8),
+        ),
+    ),
     "writes that a stalled leader cancels become a critical error of the zone": Scenario(
         9405006,
         (Name("n0", (2, 6), check="bare", existing="same", down_after=5),),

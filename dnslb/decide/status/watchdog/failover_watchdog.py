@@ -85,6 +85,8 @@ class _ConditionTimers:
     is_unknown_backdated: bool = False
     is_all_down_late: bool = False
     """Whether every published address has been down for too long."""
+    all_down_deadline: WithdrawalDeadline | None = None
+    """The oldest deadline since only failed addresses are published, also of one that has left."""
     disputed_since: dict[str, float] = field(default_factory=dict)
     health: CastHealth = field(default_factory=CastHealth)
     health_inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
@@ -95,6 +97,14 @@ class _ConditionTimers:
         if (inputs := (lb, votes, operator)) != self.health_inputs:
             self.health = classify_addresses(*inputs)
             self.health_inputs = inputs
+
+    def continue_all_down(self, published_addrs: Collection[str]) -> WithdrawalDeadline:
+        """Update and return ``all_down_deadline``, which no last resort renews."""
+        deadlines = [self.deadlines[address] for address in published_addrs]
+        if self.all_down_deadline is not None:
+            deadlines.append(self.all_down_deadline)
+        self.all_down_deadline = min(deadlines, key=lambda deadline: deadline.began_mono)
+        return self.all_down_deadline
 
 
 class FailoverWatchdog:
@@ -464,12 +474,9 @@ class FailoverWatchdog:
         return max(deadline.began_mono, failed_mono + lb.policy.down_after_s)
 
     def _all_down_alert_mono(
-        self, lb: LoadBalancer, addrs: Collection[str], timers: _ConditionTimers
+        self, lb: LoadBalancer, addrs: Collection[str], oldest: WithdrawalDeadline
     ) -> float:
         """Return when an alert is due for a name that has only the failed ``addrs`` in DNS."""
-        # Publishing another failed address, as a last resort, does not renew the deadline.
-        deadlines = (timers.deadlines[address] for address in addrs)
-        oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
         due_mono = max(self._end_of_down_after(lb, address, oldest) for address in addrs)
         return due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
 
@@ -500,9 +507,12 @@ class FailoverWatchdog:
         has_all_down_alert = _has_all_down_alert(balancer) and not is_outdated
         if not (judged_addrs and set(unwanted_addrs).issuperset(judged_addrs)):
             timers.is_all_down_late = False
-        elif not (timers.is_all_down_late or has_all_down_alert):
-            alert_mono = self._all_down_alert_mono(lb, judged_addrs, timers)
-            timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
+            timers.all_down_deadline = None
+        else:
+            oldest = timers.continue_all_down(judged_addrs)
+            if not (timers.is_all_down_late or has_all_down_alert):
+                alert_mono = self._all_down_alert_mono(lb, judged_addrs, oldest)
+                timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
         served_ips = self._served_by_lagging_servers(lb)
         addrs = _stale_addresses(balancer, served_ips, health, dns_addrs)
