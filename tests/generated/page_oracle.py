@@ -191,6 +191,8 @@ class PageOracle:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now, is_receiver_faulty = self._ground_truth.now(), bool(self._ground_truth.receiver_fault)
         self._seen_at_by_cause |= dict.fromkeys(self._active_causes(), now)
+        # A message that still awaits its retry cannot be delivered while dnslb is stopped.
+        is_receiver_faulty |= not running_count and now <= self._retry_deadline
         if is_receiver_faulty and now > self._retry_deadline:
             self._fault_started_at = now
         if is_receiver_faulty or self._was_receiver_faulty:
