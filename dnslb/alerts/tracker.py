@@ -49,6 +49,8 @@ _OLD_FAILURE_S = 25.0
 """After this long, earlier processes have had the time to report a failure."""
 _NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
 """After this long, a process that found no lasting leader has completed a hold-down itself."""
+_NEW_LEADER_S = 17.0
+"""After this long in office, every member knows that a leader has lasted."""
 _BRIEF_LOSS_S_MAX = 20.0
 """After a longer time without the lease, the leader's alerts need time to be detected again."""
 
@@ -71,6 +73,7 @@ class IncidentTracker:
         # That log and the time, when this instance last led.
         self._last_led: tuple[IncidentLog, float] | None = None
         self._led_term: int | None = None
+        self._took_over_mono = -math.inf
         self._started_mono = now.mono
         self._local_alert_kinds = own_kinds
         self._owner_id = owner_id
@@ -188,8 +191,11 @@ class IncidentTracker:
             self._inherited_problems = {key: problems[key] for key in keys if key in problems}
             # A new process assumes that the leader before it lasted. Older members may know better.
             is_new_process = now.mono - self._started_mono < _NEW_PROCESS_S
-            is_taking_over = self.shared_log is None
-            if (is_new_process or is_taking_over) and self._get_term():
+            if self.shared_log is None:
+                self._took_over_mono = now.mono
+            # A younger member may have seen too little of the leader before this one.
+            is_new_leader = now.mono - self._took_over_mono < _NEW_LEADER_S
+            if (is_new_process or is_new_leader) and self._get_term():
                 self._inherited_problems |= self._unattended_problems(problems)
         else:
             self._inherited_problems = self._unattended_problems(problems)

@@ -88,7 +88,7 @@ def test_members_without_a_lasting_leader_share_an_id_however_they_show_an_outag
 
 @pytest.mark.parametrize(
     ("term", "uptime_s", "led_s", "is_shared"),
-    [(3, 3, 1, True), (3, 60, 0, True), (3, 60, 1, False), (None, 3, 0, False)],
+    [(3, 3, 1, True), (3, 60, 14, True), (3, 60, 20, False), (None, 3, 0, False)],
 )
 def test_new_leader_uses_the_id_of_followers_that_stand_in(term, uptime_s, led_s, is_shared):
     alert = StatusAlert.new("critical", *ALL_DOWN, "www is down", "look")
