@@ -258,8 +258,16 @@ class PageOracle:
             }
         entries = [entry for copy in copies for entry in copy.balancer.listed_entries]
         possible_causes = {("server", entry.server) for entry in entries}
-        possible_causes |= {("override", entry.value) for entry in entries}
+        for copy in copies:
+            possible_causes.update(self._last_overrides(copy.balancer))
         return possible_causes.intersection(self._active_causes())
+
+    def _last_overrides(self, balancer: Balancer) -> Iterator[Cause]:
+        """Yield a name's overrides, except those that left it a server that failed only later."""
+        entries = balancer.listed_entries
+        servers = (self._ground_truth.servers[e.server] for e in entries if not e.override_kind)
+        failed_at = max((s.changed_at for s in servers if s.state != "up"), default=LONG_AGO)
+        yield from (("override", e.value) for e in entries if e.override_changed_at >= failed_at)
 
     # ------------------------------------------------------------------------------------ judging
 
