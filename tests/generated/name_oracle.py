@@ -76,7 +76,7 @@ class NameOracle:
         """By when dnslb has confirmed the writes that have just created an RRset."""
         self._unconfirmed_copies: set[ProviderCopy] = set()
         """The names whose creator may have stopped leading before it could confirm that."""
-        self._ready_from = NEVER
+        self._interruptions = NEVER, oracle.lease_lapsed_until
         self._deletion_deadline = NEVER
         self._seized_copies: set[ProviderCopy] = set()
         """The names that someone else has pointed at another service while they were undeclared."""
@@ -151,13 +151,14 @@ class NameOracle:
         return {"A"} if has_own_ipv6 else {"A", "AAAA"}
 
     def judge(self) -> None:
-        """Note removals and leader changes. Only a write can break a rule before the end."""
+        """Note removals and lost leases. Only a write can break a rule before the end."""
         self._oracle.obstacle_tracker.record_read_removals(self._oracle.expectations.ready_from)
         now = self._truth.now()
         pending = self._confirmed_at_by_copy
         self._confirmed_at_by_copy = {copy: at for copy, at in pending.items() if at >= now}
-        if self._oracle.expectations.ready_from != self._ready_from:
-            self._ready_from = self._oracle.expectations.ready_from
+        interruptions = self._oracle.expectations.ready_from, self._oracle.lease_lapsed_until
+        if interruptions != self._interruptions:
+            self._interruptions = interruptions
             self._unconfirmed_copies.update(pending)
 
     def on_released_write(
