@@ -16,6 +16,9 @@ import sys
 import time
 import traceback
 from collections.abc import Iterator
+from functools import partial
+
+import trio
 
 from tests.generated import processes, simulation
 from tests.generated.generator import generate_scenario
@@ -25,8 +28,8 @@ from tests.generated.past_bugs import REGRESSION_SCENARIOS
 from tests.generated.scenario import Scenario, parse_scenario
 from tests.generated.shrink import shrink_scenario
 
-CPU_S_MAX = 240
-"""The limit for one scenario. A loop that never waits would stop simulated time for ever."""
+CPU_S_MAX = 120
+"""The limit for one simulated instant. A loop that never waits would stop that time for ever."""
 
 
 def scenarios(text: str) -> Iterator[Scenario]:
@@ -44,7 +47,8 @@ def scenarios(text: str) -> Iterator[Scenario]:
 def find_violation(
     scenario: Scenario, *, verbose: bool = False, uses_real_processes: bool = False
 ) -> Violation | None:
-    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
+    signal.signal(signal.SIGVTALRM, partial(_abort_busy_loop, []))
+    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX, CPU_S_MAX)
     try:
         run = processes.run_scenario if uses_real_processes else simulation.run_scenario
         run(scenario, print if verbose else None)
@@ -60,8 +64,11 @@ def find_violation(
     return None
 
 
-def _abort_busy_loop(*_: object) -> None:
-    raise TimeoutError(f"the scenario used more than {CPU_S_MAX} s of CPU time")
+def _abort_busy_loop(earlier_times: list[float | None], *_: object) -> None:
+    now = trio.current_time() if trio.lowlevel.in_trio_run() else None
+    if now in earlier_times:
+        raise TimeoutError(f"simulated time stood still for {CPU_S_MAX} s of CPU time")
+    earlier_times.append(now)
 
 
 def main() -> int:
@@ -82,7 +89,6 @@ def main() -> int:
         processes.enter_network_namespace()
     else:
         sys.addaudithook(forbid_real_io)
-    signal.signal(signal.SIGVTALRM, _abort_busy_loop)
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
     count = failures = 0
