@@ -42,6 +42,7 @@ CRASH_LOOP_PAGE_S = 3
 _ENDED_NOTE = "ended before it could be delivered"
 _ZONE_ERROR = re.compile(r": (?:in )?zone (.+?)(?:, dnslb cannot update .+?)?: (.+)")
 """The zone and the provider's error, in the obstacle of a blocked failover."""
+_RECORD_TYPE = re.compile(r"\b(?:A|AAAA|CNAME)\b")
 _OUTAGE_FAMILY, _PROVIDER = "outage", "provider"
 _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE_FAMILY),
@@ -152,6 +153,8 @@ class PageOracle:
         self._episodes_by_key: dict[AlertKey, tuple[float, float]] = {}
         # The `since` of each critical alert when it was last a root cause.
         self._root_since_by_key: dict[AlertKey, object] = {}
+        # The name and record type of each held withdrawal, whose subject is the id of its change.
+        self._held_rrsets_by_key: dict[AlertKey, tuple[str, ...]] = {}
         self._leader_identity: object = None
         self._leader_change_times: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
@@ -341,6 +344,7 @@ class PageOracle:
         keys = {_alert_key(linked.alert) for linked in alerts}
         keys.update((alert.kind, alert.subject) for alert in logged_alerts)
         blocked_subjects = {subject for kind, subject in keys if kind == "failover-blocked"}
+        self._held_rrsets_by_key.update(_held_rrsets(linked.alert for linked in alerts))
         for page in self._open_pages_by_id.values():
             subjects = {subject for _, subject in page.named_keys}
             page.covered_keys.update(
@@ -354,10 +358,18 @@ class PageOracle:
                 if linked.alert["severity"] == "critical"
                 if _alert_key(linked.root_cause) in page.named_keys
             )
+            page.covered_keys.update(self._renamed_holds(page))
             page.covered_keys.update(self._unknown_outages(page, blocked_subjects))
             page.covered_keys.update(self._suspended_writes(page, blocked_subjects))
             page.covered_keys.update(self._blocked_by_same_fault(page, alerts))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
+
+    def _renamed_holds(self, page: _Page) -> list[AlertKey]:
+        """Return every id of a page's held withdrawals, which changes with their addresses."""
+        rrsets_by_key = self._held_rrsets_by_key
+        keys = rrsets_by_key.keys() & (page.named_keys | page.covered_keys)
+        rrsets = {rrsets_by_key[key] for key in keys}
+        return [key for key, rrset in rrsets_by_key.items() if rrset in rrsets]
 
     def _blocked_by_same_fault(
         self, page: _Page, alerts: Sequence[_LinkedAlert]
@@ -394,7 +406,8 @@ class PageOracle:
         for copy in self._ground_truth.copies_by_key.values():
             subjects = blocked_subjects & {copy.key, "more"}
             has_failed = exemptions_by_copy[copy].faulty_at >= page.sent_at - PAGE_DEADLINE_S
-            is_in_page = has_failed and _has_fault(page.causes, {copy.provider})
+            has_change = self._oracle.history(copy).ideal_since > page.began_at - RESOLVE_S
+            is_in_page = has_failed and has_change and _has_fault(page.causes, {copy.provider})
             if subjects and is_in_page and self._recovery_model.may_be_unknown(copy.name.fqdn):
                 yield from (("failover-blocked", subject) for subject in {copy.key, *subjects})
 
@@ -960,6 +973,13 @@ def _has_causes_of(page: _Page, balancer: Balancer) -> bool:
         ("server", entry.server) in page.causes or ("override", entry.value) in page.causes
         for entry in balancer.listed_entries
     )
+
+
+def _held_rrsets(alerts: Iterable[Alert]) -> Iterator[tuple[AlertKey, tuple[str, ...]]]:
+    """Yield each held withdrawal with its name and record type."""
+    for alert in alerts:
+        if alert["kind"] == "held-withdrawal" and (name := alert.get("group", {}).get("label")):
+            yield _alert_key(alert), (name, *_RECORD_TYPE.findall(alert["sentence"])[:1])
 
 
 def _subjects_of(alert: Alert) -> set[str]:
