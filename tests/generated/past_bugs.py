@@ -819,4 +819,10 @@ REGRESSION_SCENARIOS = {
         call_s=1,
         lease_s=15,
     ),
+    "the oracle demands another page for a held withdrawal whose id changes": Scenario(
+        9408511,
+        tuple(Name(f"n{i}", (1, 2, 3, 4), existing="same") for i in range(4)),
+        (START_STEP, fail(1, 0), fail(2, 0), fail(3, 70), Step("recover", 1, wait=0), fail(4, 50)),
+        guard=True,
+    ),
 }
