@@ -825,4 +825,15 @@ REGRESSION_SCENARIOS = {
         (START_STEP, fail(1, 0), fail(2, 0), fail(3, 70), Step("recover", 1, wait=0), fail(4, 50)),
         guard=True,
     ),
+    "restored addresses of discovered names hold the next failover": Scenario(
+        9408668,
+        tuple(Name(f"n{i}.t0", (1, 2), source="ingress", check="http") for i in range(6)),
+        (
+            Step("start", wait=15),
+            *(fail(2, 5), Step("recover", 2, wait=8)),
+            *(fail(1, 5), Step("recover", 1, wait=8)),
+            fail(2),
+        ),
+        guard=True,
+    ),
 }

@@ -301,13 +301,18 @@ class WithdrawalGuard:
     def is_already_decided(self, request: Withdrawal, settings: GuardSettings, now: Now) -> bool:
         """Return whether each address in ``request`` is exempt, held, or counted in this window.
 
-        If so, `apply_limits` has nothing new to decide about this withdrawal.
+        If so, `apply_limits` has nothing new to decide about this withdrawal. An address that
+        counts only against its name's limit is undecided once the global limit applies to it.
         """
-        if not (lb_addrs := {(request.lb, address) for address in self._limited_addrs(request)}):
+        if not (addresses := self._limited_addrs(request)):
             return True
         if (window := self._current_window(settings, now)) is None:
             return False
-        return lb_addrs <= window.withdrawn_ips
+        return all(
+            (request.lb, address)
+            in (window.withdrawn_ips if address in request.moved else window.shared_ips)
+            for address in addresses
+        )
 
     def _current_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
         """Return the current window, or None if there is none or it has expired."""

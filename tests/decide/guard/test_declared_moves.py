@@ -101,6 +101,16 @@ def test_failures_of_declared_addresses_still_count():
     assert sum(len(sim.dns(name)) for name in BIG_NAMES) == 20
 
 
+def test_servers_that_fail_in_turn_within_one_window_are_not_held():
+    sim = start_sim([])
+    declare(sim, BIG_NAMES, *NODES[:2], standby=())
+    for address in (*NODES[:2], NODES[0]):
+        sim.vote_all("up")
+        sim.wait(10)
+        sim.vote_all({address: "down"})
+    assert ({sim.dns(name) for name in BIG_NAMES}, sim.held_ids()) == ({(NODES[1],)}, [])
+
+
 def test_dropped_addresses_are_held_only_while_they_pass():
     sim = start_sim([([SHOP], NODES)])
     declare(sim, [SHOP])
