@@ -153,8 +153,8 @@ class PageOracle:
         self._episodes_by_key: dict[AlertKey, tuple[float, float]] = {}
         # The `since` of each critical alert when it was last a root cause.
         self._root_since_by_key: dict[AlertKey, object] = {}
-        # The name and record type of each held withdrawal, whose subject is the id of its change.
-        self._held_rrsets_by_key: dict[AlertKey, tuple[str, ...]] = {}
+        # The latest held withdrawal of each name and record type, and when it was last seen.
+        self._holds_by_rrset: dict[tuple[str, ...], tuple[AlertKey, float]] = {}
         self._leader_identity: object = None
         self._leader_change_times: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
@@ -344,7 +344,7 @@ class PageOracle:
         keys = {_alert_key(linked.alert) for linked in alerts}
         keys.update((alert.kind, alert.subject) for alert in logged_alerts)
         blocked_subjects = {subject for kind, subject in keys if kind == "failover-blocked"}
-        self._held_rrsets_by_key.update(_held_rrsets(linked.alert for linked in alerts))
+        self._follow_held_withdrawals(alerts)
         for page in self._open_pages_by_id.values():
             subjects = {subject for _, subject in page.named_keys}
             page.covered_keys.update(
@@ -358,18 +358,22 @@ class PageOracle:
                 if linked.alert["severity"] == "critical"
                 if _alert_key(linked.root_cause) in page.named_keys
             )
-            page.covered_keys.update(self._renamed_holds(page))
             page.covered_keys.update(self._unknown_outages(page, blocked_subjects))
             page.covered_keys.update(self._suspended_writes(page, blocked_subjects))
             page.covered_keys.update(self._blocked_by_same_fault(page, alerts))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
 
-    def _renamed_holds(self, page: _Page) -> list[AlertKey]:
-        """Return every id of a page's held withdrawals, which changes with their addresses."""
-        rrsets_by_key = self._held_rrsets_by_key
-        keys = rrsets_by_key.keys() & (page.named_keys | page.covered_keys)
-        rrsets = {rrsets_by_key[key] for key in keys}
-        return [key for key, rrset in rrsets_by_key.items() if rrset in rrsets]
+    def _follow_held_withdrawals(self, alerts: Sequence[_LinkedAlert]) -> None:
+        """Keep a held withdrawal in its page under a new id, unless it may have left that page."""
+        now = self._ground_truth.now()
+        for key, rrset in _held_rrsets(linked.alert for linked in alerts):
+            old_key, seen_at = self._holds_by_rrset.get(rrset, (key, now))
+            self._holds_by_rrset[rrset] = (key, now)
+            if old_key == key or now - seen_at > RESOLVE_S:
+                continue
+            for page in self._open_pages_by_id.values():
+                if old_key in page.named_keys | page.covered_keys:
+                    page.covered_keys.add(key)
 
     def _blocked_by_same_fault(
         self, page: _Page, alerts: Sequence[_LinkedAlert]
