@@ -836,4 +836,9 @@ REGRESSION_SCENARIOS = {
         ),
         guard=True,
     ),
+    "every restart begins down-after again for a withdrawn address": Scenario(
+        9408673,
+        www_names(2, 3, standby=(1,), existing="same", down_after=20),
+        (START_STEP, fail(3, 30), disturb("kill", 19), Step("replace", 2, WWW, wait=80)),
+    ),
 }

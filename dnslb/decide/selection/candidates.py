@@ -3,7 +3,7 @@
 `resolve_address_states` applies the first steps of `safety.md` 4.3, in this order:
 
 1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`. An address that is
-   already in DNS does not wait for `up-after`.
+   already in DNS does not wait for `up-after`, nor a withdrawn one for `down-after`.
 2. `overrides`: force-down, force-up, drain, and then manual failback.
 3. `cordons`: a cordoned address is drained, unless DNS needs it.
 4. `standby_failback`: a recovered standby needs no failback approval.
@@ -104,7 +104,8 @@ def _build_candidates(
         down_due_mono = math.inf
         if vote == "down":
             clock = context.failures[address]
-            down_due_mono = clock.due_mono(lb.policy.down_after_s)
+            is_withdrawn = damper.settled is None and _is_withdrawn(lb.name, address, context)
+            down_due_mono = clock.due_mono(0.0 if is_withdrawn else lb.policy.down_after_s)
             damper.has_continued_failure |= clock.is_continued
         if (due_mono := damper.settle(lb.policy, in_dns, now, down_due_mono)) is not None:
             context.schedule_evaluation(due_mono)
@@ -116,6 +117,13 @@ def _build_candidates(
             AddressCandidate(address, priority, state, in_dns, healthy_mono, last_resort, wait_s)
         )
     return candidates
+
+
+def _is_withdrawn(name: str, address: str, context: EvaluationContext) -> bool:
+    """Return whether an address has left DNS for a failure, and so has completed `down-after`."""
+    if not context.outages.was_withdrawn_for_failure((name, address)):
+        return False
+    return context.dns_addrs is not None and address not in context.dns_addrs
 
 
 def _state_for(

@@ -52,6 +52,23 @@ def test_down_after_continues_with_a_new_port():
     assert_withdrawn_after(sim, 5)
 
 
+def test_withdrawn_address_does_not_wait_for_down_after_again_after_a_restart():
+    policy = {"down_after_s": 15, "when_all_down": "fallback", "fallback": (IP_C,)}
+    sim = ControllerSim(settings(make_balancer(WWW, A, B, **policy))).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    sim.vote_all({A: "down"})
+    sim.wait(20)
+    sim.vote_all({B: "down"})
+    sim.wait(10)
+    sim = restarted(sim)
+    sim.vote_all("down")
+    sim.wait(4)
+    assert sim.dns(WWW) == (B,)
+    sim.wait(4)
+    assert sim.dns(WWW) == (IP_C,)
+
+
 def test_unknown_health_pauses_down_after_and_never_withdraws():
     sim = failing_sim(14)
     sim.vote_all({A: "unknown"})
