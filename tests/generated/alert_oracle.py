@@ -256,11 +256,11 @@ class AlertOracle:
             secondary_values = provider_values
         # dnslb has no check for an address that is only in an unmanaged record.
         # Row: "the record is unmanaged". Row: "an address that is no longer listed has no checks".
-        is_managed = history.ownership == "managed"
+        owned_values = oracle.unwithdrawn_values(copy) if history.ownership == "managed" else ()
         checked_values = {
             entry.value
             for entry in copy.balancer.entries_by_server.values()
-            if entry.is_listed or (is_managed and entry.value in provider_values)
+            if entry.is_listed or entry.value in owned_values
         }
         is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".

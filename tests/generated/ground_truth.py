@@ -177,6 +177,8 @@ class GroundTruth:
         """Whether a disturbance has stopped all standalone agents, which is a blind spot."""
         self.write_requested_at: defaultdict[Provider, float] = defaultdict(lambda: LONG_AGO)
         """When each provider last got a write."""
+        self.unloaded_values: dict[tuple[Provider, str], set[str]] = {}
+        """What each name has in a zone file that the name server has failed to load."""
         self._site_revision = 0
         self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""

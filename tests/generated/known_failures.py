@@ -75,7 +75,7 @@ class KnownFailures:
         history = self._oracle.history(self._copy)
         return (
             history.ownership == "managed"
-            and entry.value in self._oracle.served_values(self._copy)[0]
+            and entry.value in self._oracle.unwithdrawn_values(self._copy)
             and entry.value not in history.notice_deadlines_by_address
             and self._oracle.expectations.member_started_at < entry.listing_changed_at
         )

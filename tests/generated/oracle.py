@@ -125,6 +125,12 @@ class Oracle:
     def served_values(self, copy: ProviderCopy) -> tuple[set[str], set[str]]:
         return self._get_served_values(copy.name.fqdn, copy.provider)
 
+    def unwithdrawn_values(self, copy: ProviderCopy) -> set[str]:
+        """Return what the primary server returns, except what has left its unloaded zone file."""
+        values = self.served_values(copy)[0]
+        unloaded_values = self.ground_truth.unloaded_values
+        return values & unloaded_values.get((copy.provider, copy.name.fqdn), values)
+
     def history(self, copy: ProviderCopy) -> RecordHistory:
         if copy not in self._histories_by_copy:
             is_new_name = copy.name.existing == "none"

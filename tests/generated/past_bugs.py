@@ -841,4 +841,15 @@ REGRESSION_SCENARIOS = {
         www_names(2, 3, standby=(1,), existing="same", down_after=20),
         (START_STEP, fail(3, 30), disturb("kill", 19), Step("replace", 2, WWW, wait=80)),
     ),
+    "the oracle expects checks for a removed address that has left the zone file": Scenario(
+        9408772,
+        www_names(1, 2),
+        (
+            START_STEP,
+            Step("break", how="down", wait=0),
+            Step("replace", 2, WWW, "3", 10),
+            fail(2, 150),
+        ),
+        provider="file",
+    ),
 }

@@ -139,9 +139,17 @@ class SimulatedProvider:
 
     async def reload(self, zone: str) -> SubprocessResult:
         await trio.sleep(0.02)
-        if self._truth.on_request(self._provider, "", zone, is_write=True):
+        has_failed = self._truth.on_request(self._provider, "", zone, is_write=True)
+        written_zone = Zone(zone) if has_failed else self._zones_by_name[zone]
+        written_zone.load(self._zone_file(zone).read_text())
+        unloaded_values = self._truth.unloaded_values
+        for fqdn in (name.fqdn for name in self._truth.scenario.names if name.zone == zone):
+            if has_failed:
+                unloaded_values[self._provider, fqdn] = values_at(written_zone.rrsets, fqdn)
+            else:
+                unloaded_values.pop((self._provider, fqdn), None)
+        if has_failed:
             return SubprocessResult(1, "rndc: connect failed")
-        self._zones_by_name[zone].load(self._zone_file(zone).read_text())
         return SubprocessResult(0, "")
 
     # ---------------------------------------------------------------------------- the other types
