@@ -47,6 +47,8 @@ class ReleasedName:
     """Whether more than half of its table's names disappeared together."""
     may_shrink_until: float = LONG_AGO
     """Until when dnslb may act on the remaining ones of several sources, which it reads in turn."""
+    may_be_emptied: bool = False
+    """Whether those may have no healthy address, and ``when-all-down`` then publishes none."""
 
 
 def _may_drop_most_addresses(balancer: Balancer, published_values: set[str]) -> bool:
@@ -99,11 +101,12 @@ class NameOracle:
                     )
                     if _may_drop_most_addresses(copy.balancer, oracle.served_values(copy)[0]):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.GUARD, copy)
-                    if not all(
-                        self._truth.majority_result("http", server)
-                        for server in copy.balancer.entries_by_server
+                    if any(
+                        oracle.expectations.usable_from(copy.balancer, entry) > now
+                        for entry in copy.balancer.listed_entries
                     ):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.NONE_HEALTHY, copy)
+                        release.may_be_emptied = copy.name.when_all_down == "none"
 
     def on_approving(self, copies: Collection[ProviderCopy]) -> None:
         for release in self.released_names.values():
@@ -174,7 +177,7 @@ class NameOracle:
             *(entry.value for entry in release.copy.balancer.listed_entries),
         }
         if (
-            new_values
+            (new_values or release.may_be_emptied)
             and new_values <= own_values
             and self._truth.now() <= release.may_shrink_until
         ):
