@@ -23,8 +23,17 @@ class Escalations:
         self._truth = truth
         self._open_warnings_by_id: dict[str, _Warning] = {}
 
-    def check(self, message: Mapping[str, Any], sent_at: float, undisturbed_from: float) -> None:
-        """Judge a message by the warnings that were sent from ``undisturbed_from`` on."""
+    def check(
+        self,
+        message: Mapping[str, Any],
+        sent_at: float,
+        undisturbed_from: float,
+        own_ids_from: float,
+    ) -> None:
+        """Judge a message by the warnings that were sent from ``undisturbed_from`` on.
+
+        An outage that begins before ``own_ids_from`` may have the id that all members share.
+        """
         warnings_by_id = self._open_warnings_by_id
         earlier = warnings_by_id.pop(message["id"], None)
         if message["state"] == "resolved":
@@ -34,7 +43,7 @@ class Escalations:
         name = title.partition(" (")[2].removesuffix(")").rpartition(" in ")[2]
         if message["severity"] == "critical":
             if earlier is None and title.startswith("outage ") and not message["worsened"]:
-                self._require_no_open_warning(name, title, undisturbed_from)
+                self._require_no_open_warning(name, title, max(undisturbed_from, own_ids_from))
             return
         if earlier is None:
             if name in self._truth.balancers_by_name and title.startswith("endpoint failure "):

@@ -35,6 +35,8 @@ HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 
 """The limits in the manual."""
 SITE_FAILURE_S = 60
 """For how long further failures at a site have the same cause, also by the manual."""
+NEW_LEADER_S, NEW_PROCESS_S = 17, 30
+"""For how long a leader uses the id that all members share, by "Pages" in `safety.md`."""
 POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
 CRASH_LOOP_PAGE_S = 3
@@ -233,6 +235,14 @@ class PageOracle:
         changed_at = max(self._recovery_model.unsettled_at, self._member_absent_at)
         return max(changed_at, self._retry_deadline)
 
+    @property
+    def _own_ids_from(self) -> float:
+        """Since when the leader has lasted, so that no other member may share its incidents."""
+        if self._ground_truth.scenario.members == 1:
+            return LONG_AGO
+        lasted_at = self._recovery_model.unsettled_at + NEW_LEADER_S
+        return max(lasted_at, self._member_absent_at + NEW_PROCESS_S)
+
     def _active_causes(self) -> Iterator[Cause]:
         truth = self._ground_truth
         for server_id, server in truth.servers.items():
@@ -311,7 +321,7 @@ class PageOracle:
                 self._seen_at_by_family[_FAMILY_BY_ALERT_KIND.get(logged.kind, logged.kind)] = now
         self._note_consequences(alerts, logged_alerts)
         for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
-            self._escalations.check(message, sent_at, self._undisturbed_from)
+            self._escalations.check(message, sent_at, self._undisturbed_from, self._own_ids_from)
             self._process_notification(sent_at, message)
             self._note_consequences(alerts, logged_alerts)
         self._processed_message_count = len(self._ground_truth.notifications)
