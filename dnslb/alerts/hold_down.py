@@ -7,6 +7,8 @@ from collections.abc import Mapping
 
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import entry_of
+from dnslb.model.current_time import Now
+from dnslb.model.state.facts import FiringTime
 from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0
@@ -19,6 +21,8 @@ _HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_HOL
 _WINDOW_S_BY_SEVERITY = {"critical": 60.0, "warning": 120.0}
 GAP_S_MAX = 5.0
 """The most that one sample counts for, if a stall or a leader change has delayed it."""
+STORED_MAX = 100
+"""How many hold-downs outlast a process. The first to end opens an incident for all."""
 
 
 class HoldDownTracker:
@@ -63,3 +67,21 @@ class HoldDownTracker:
 
     def reset(self, key: Key, severity: Severity) -> None:
         self._samples_by_key.pop((key, severity), None)
+
+    def to_stored(self, now: Now) -> dict[str, FiringTime]:
+        """Return `Facts.hold_downs`, the most advanced first."""
+        rows = {
+            " ".join(key): FiringTime(
+                now.wall - (now.mono - samples[0][0]), sum(seconds for _, seconds in samples)
+            )
+            for (key, severity), samples in self._samples_by_key.items()
+            if severity == "critical"
+        }
+        return dict(sorted(rows.items(), key=lambda item: -item[1].firing_s)[:STORED_MAX])
+
+    def restore(self, rows: Mapping[str, FiringTime], now: Now) -> None:
+        """Continue an earlier process's hold-downs. Each expires with its oldest sample."""
+        for row_key, row in rows.items():
+            kind, _, subject = row_key.partition(" ")
+            sample = (now.mono - abs(now.wall - row.since_wall), row.firing_s)
+            self._samples_by_key[(kind, subject), "critical"] = deque([sample])

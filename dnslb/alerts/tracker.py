@@ -80,7 +80,7 @@ class IncidentTracker:
         self._get_term = get_term
         # It outlives a term and serves both logs, or an alert would never be due while the leader
         # keeps changing.
-        self._hold_down = HoldDownTracker()
+        self.hold_down = HoldDownTracker()
         # The ids of the own incidents that are also in the cluster's log.
         self._handoff_ids: set[str] = set()
         # The kinds of the problems in the last update.
@@ -94,7 +94,7 @@ class IncidentTracker:
 
     def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
-        self.own = IncidentLog(own_incidents, now, self._hold_down, self._shared_incident_id)
+        self.own = IncidentLog(own_incidents, now, self.hold_down, self._shared_incident_id)
 
     def set_stored_incidents(self, incidents: tuple[Incident, ...]) -> None:
         """Record the incidents in the stored state that all instances share."""
@@ -229,7 +229,7 @@ class IncidentTracker:
             log, led_mono = self._last_led
             if now.mono - led_mono <= _BRIEF_LOSS_S_MAX and log.incidents == self.last_stored:
                 return log
-        log = IncidentLog(self.last_stored, now, self._hold_down, self._inherited_incident_id)
+        log = IncidentLog(self.last_stored, now, self.hold_down, self._inherited_incident_id)
         log.snapshot = ()  # An earlier term may have ended before it stored them.
         return log
 
@@ -242,7 +242,7 @@ class IncidentTracker:
         for key, problem in problems.items():
             is_old = -math.inf < problem.failed_wall <= now.wall - _OLD_FAILURE_S
             if is_old and key[0] in _GUARANTEE_KINDS and key[1] not in reported_names:
-                self._hold_down.complete(key, problem.severity, now.mono)
+                self.hold_down.complete(key, problem.severity, now.mono)
 
     def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
         """Return the problems with failed addresses in DNS that no other incident covers."""

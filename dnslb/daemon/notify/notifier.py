@@ -30,6 +30,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.failovers import FailoverLog
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
+from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredState
 from dnslb.model.views.status import SEVERITIES, OpenIncident, Status
@@ -122,6 +123,7 @@ class AlertNotifier:
         self._retries: dict[tuple[str, bool], _Retry] = {}
         # The end of the wait that the receiver asked for with Retry-After.
         self._not_before_mono = -math.inf
+        self._stored_hold_downs = Facts()
         self._wakeup_event = trio.Event()
         self._cancel_scope = trio.CancelScope()
         self._configure(config.notify)
@@ -153,7 +155,10 @@ class AlertNotifier:
     async def run(self) -> None:
         """Track, store and notify incidents, until cancelled or stopped."""
         with self._cancel_scope:
-            self.tracker.start(await self._load_own_incidents(), self._clock.now())
+            local_state = await self._load_local_state()
+            self._stored_hold_downs = Facts(hold_downs=local_state.facts.hold_downs)
+            self.tracker.hold_down.restore(local_state.facts.hold_downs, self._clock.now())
+            self.tracker.start(local_state.incidents, self._clock.now())
             async with trio.open_nursery() as nursery:
                 for run_task in (
                     self._track_incidents,
@@ -166,6 +171,16 @@ class AlertNotifier:
     def stop(self) -> None:
         """End `run`, so that nothing is stored after the record of a clean shutdown."""
         self._cancel_scope.cancel()
+
+    async def store_hold_downs(self) -> None:
+        """Let the next process continue the hold-downs, so that restarts cannot prevent a page."""
+        hold_downs = Facts(hold_downs=self.tracker.hold_down.to_stored(self._clock.now()))
+        if (change := diff_facts(self._stored_hold_downs, hold_downs)) is None:
+            return
+        try:
+            await self._local_store.propose((change,))
+        except StoreError as error:
+            log.warning("cannot store the unsent alerts, so their wait begins again: %s", error)
 
     async def resolve_orphaned_incidents(self) -> None:
         """Resolve this instance's own incidents, before it stops and loses its state directory."""
@@ -230,12 +245,12 @@ class AlertNotifier:
 
     # -------------------------------------------------------------------------------------- storing
 
-    async def _load_own_incidents(self) -> tuple[Incident, ...]:
+    async def _load_local_state(self) -> StoredState:
         try:
-            return (await self._local_store.read()).incidents
+            return await self._local_store.read()
         except StoreError as error:
             log.warning("cannot load the open incidents, so they may be notified again: %s", error)
-            return ()
+            return StoredState()
 
     async def _save_loop(self, store: Store, get_log: Callable[[], IncidentLog | None]) -> None:
         """Store the incidents of ``get_log`` whenever they change."""

@@ -59,6 +59,14 @@ class EmptiedName:
     """Marks a name whose records dnslb has deleted, and may restore without approval."""
 
 
+@dataclass(frozen=True, slots=True)
+class FiringTime:
+    """For how long an alert has fired in total since ``since_wall``."""
+
+    since_wall: float = 0.0
+    firing_s: float = 0.0
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -86,6 +94,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """Why withdrawals are held, by `HeldWithdrawals.episode`."""
     emptied_names: Mapping[str, EmptiedName] = {}
     """The names with ``when-all-down = "none"`` that have had our records, and have none now."""
+    hold_downs: Mapping[str, FiringTime] = {}
+    """In an instance's own store, the critical alerts that it had yet to send when it stopped."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

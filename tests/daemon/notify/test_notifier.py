@@ -163,6 +163,31 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
         assert member.notifications == ["resolved raft-no-leader"]
 
 
+@pytest.mark.parametrize(
+    ("firing_s", "downtime_s", "expected_notifications"),
+    [
+        (7, 9, ["firing raft-no-leader"]),
+        (4, 12, ["firing raft-no-leader"]),
+        (7, 60, []),
+        (2, 40, []),
+    ],
+)
+async def test_hold_down_counts_the_time_in_earlier_processes(
+    autojump_clock: MockClock, firing_s: float, downtime_s: float, expected_notifications: list[str]
+) -> None:
+    store, local_store = FakeStore(), FakeStore()
+    notifications = []
+    for _ in range(8):
+        async with running_notifier(store, local_store, is_leader=False) as member:
+            member.fire(NO_LEADER_KEY)
+            await trio.sleep(firing_s + 0.5)
+            member.notifier.stop()
+            await member.notifier.store_hold_downs()
+            notifications += member.notifications
+        await trio.sleep(downtime_s)
+    assert notifications == expected_notifications
+
+
 @pytest.mark.slow
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
