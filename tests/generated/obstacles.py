@@ -188,6 +188,10 @@ class ObstacleTracker:
 
     # ---------------------------------------------------------------------------------- the guard
 
+    def record_in_dns(self, copy: ProviderCopy, values: Iterable[str]) -> None:
+        now = self._ground_truth.now()
+        self.exemptions_by_copy[copy].in_dns_at_by_address |= dict.fromkeys(values, now)
+
     def record_guard_holds(
         self,
         bounds_by_name: Mapping[str, PublicationBounds],
@@ -210,7 +214,7 @@ class ObstacleTracker:
             for copy, values in values_by_copy.items()
         }
         for copy, values in values_by_copy.items():
-            self.exemptions_by_copy[copy].in_dns_at_by_address |= dict.fromkeys(values, now)
+            self.record_in_dns(copy, values)
         is_mass_failure = any(unwanted_values_by_copy.values()) and self._is_mass_failure(
             bounds_by_name, publish_times_by_copy
         )

@@ -247,6 +247,7 @@ class Oracle:
         change_text = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
         bounds = self.expectations.bounds(copy.balancer)
         history.written_at = now
+        self.obstacle_tracker.record_in_dns(copy, before)  # They may never have been polled.
         self.providers_needing_handover.discard(copy.provider)
         history.written_types |= set(map(record_type, before ^ after))
         if history.written_types >= set(map(record_type, after)):
