@@ -231,7 +231,7 @@ class _ProblemBuilder:
             is_held = alert.kind == Kind.HELD_WITHDRAWAL
             is_harmful |= is_held and any(address.published for address in view.down_addresses)
             # A new process knows when an address failed only if it is still served.
-            down_since = {**view.removed_down_since, **view.down_since}
+            down_since = {**view.failing_since, **view.down_since}
             served = down_since.keys() & (failed or view.published or ()) or view.down_since
             problem = problem._replace(
                 addresses=failed.union(address.address for address in view.down_addresses),

@@ -841,6 +841,18 @@ REGRESSION_SCENARIOS = {
         www_names(2, 3, standby=(1,), existing="same", down_after=20),
         (START_STEP, fail(3, 30), disturb("kill", 19), Step("replace", 2, WWW, wait=80)),
     ),
+    "short-lived replicas never page for an address that never passed its check": Scenario(
+        9409626,
+        www_names(1, 2, check="bare", existing="same", down_after=5),
+        (
+            Step("start", wait=1),
+            Step("disturb", 2, WWW, "transfer", wait=4.8, period=7),
+            Step("break", how="down", wait=0),
+            fail(2, 110),
+        ),
+        members=2,
+        lease_s=15,
+    ),
     "the oracle expects checks for a removed address that has left the zone file": Scenario(
         9408772,
         www_names(1, 2),

@@ -238,6 +238,11 @@ def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
     return FailureClock(now.mono - age_s, now.wall - age_s, counted_s=stored.down_s)
 
 
+def failing_since(clocks: Mapping[str, FailureClock]) -> dict[str, float]:
+    """Return the wall-clock time of each failure that a majority still confirms."""
+    return {a: clock.since_wall for a, clock in clocks.items() if clock.counting_mono is not None}
+
+
 def address_states(endpoints: Sequence[Endpoint], states: Sequence[int]) -> dict[str, int]:
     """Return the majority's vote on each address, given that on each of ``endpoints``.
 

@@ -7,6 +7,7 @@ from itertools import chain
 
 from dnslb.api.text import endpoint_name, plural
 from dnslb.decide.health.addresses import BalancerHealth
+from dnslb.decide.health.failure_clocks import failing_since
 from dnslb.decide.health.votes import AgentState, VoteTally
 from dnslb.decide.selection.balancer import Balancer, EvaluationResult
 from dnslb.decide.selection.context import EvaluationContext
@@ -144,6 +145,7 @@ class BalancerPresenter:
             down_addresses=tuple(failures),
             down_since=health.down_since_by_address(context.failures) if context.failures else {},
             removed_down_since=health.removed_down_since(context.failures) if lb.removed else {},
+            failing_since=failing_since(context.failures),
             failure=_describe_failure(health, failures[0].address, votes) if failures else "",
             overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,
