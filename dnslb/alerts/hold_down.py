@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import entry_of
 from dnslb.model.current_time import Now
-from dnslb.model.state.facts import FiringTime
+from dnslb.model.state.facts import FiringTimes
 from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0
@@ -68,20 +68,19 @@ class HoldDownTracker:
     def reset(self, key: Key, severity: Severity) -> None:
         self._samples_by_key.pop((key, severity), None)
 
-    def to_stored(self, now: Now) -> dict[str, FiringTime]:
+    def to_stored(self, now: Now) -> dict[str, FiringTimes]:
         """Return `Facts.hold_downs`, the most advanced first."""
         rows = {
-            " ".join(key): FiringTime(
-                now.wall - (now.mono - samples[0][0]), sum(seconds for _, seconds in samples)
-            )
+            " ".join(key): FiringTimes(tuple((now.wall - now.mono + at, s) for at, s in samples))
             for (key, severity), samples in self._samples_by_key.items()
             if severity == "critical"
         }
-        return dict(sorted(rows.items(), key=lambda item: -item[1].firing_s)[:STORED_MAX])
+        return dict(sorted(rows.items(), key=lambda item: -len(item[1].samples))[:STORED_MAX])
 
-    def restore(self, rows: Mapping[str, FiringTime], now: Now) -> None:
-        """Continue an earlier process's hold-downs. Each expires with its oldest sample."""
+    def restore(self, rows: Mapping[str, FiringTimes], now: Now) -> None:
+        """Continue an earlier process's hold-downs. A step of the wall clock only ages them."""
         for row_key, row in rows.items():
             kind, _, subject = row_key.partition(" ")
-            sample = (now.mono - abs(now.wall - row.since_wall), row.firing_s)
-            self._samples_by_key[(kind, subject), "critical"] = deque([sample])
+            samples = sorted((now.mono - abs(now.wall - wall), s) for wall, s in row.samples)
+            if samples:
+                self._samples_by_key[(kind, subject), "critical"] = deque(samples)

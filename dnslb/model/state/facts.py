@@ -60,11 +60,10 @@ class EmptiedName:
 
 
 @dataclass(frozen=True, slots=True)
-class FiringTime:
-    """For how long an alert has fired in total since ``since_wall``."""
+class FiringTimes:
+    """When an alert was recently seen firing, and for how many seconds each sample counts."""
 
-    since_wall: float = 0.0
-    firing_s: float = 0.0
+    samples: tuple[tuple[float, float], ...] = ()
 
 
 class Facts(Struct, frozen=True, omit_defaults=True):
@@ -94,7 +93,7 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """Why withdrawals are held, by `HeldWithdrawals.episode`."""
     emptied_names: Mapping[str, EmptiedName] = {}
     """The names with ``when-all-down = "none"`` that have had our records, and have none now."""
-    hold_downs: Mapping[str, FiringTime] = {}
+    hold_downs: Mapping[str, FiringTimes] = {}
     """In an instance's own store, the critical alerts that it had yet to send when it stopped."""
 
     def table(self, name: str) -> Mapping[str, Any]:
