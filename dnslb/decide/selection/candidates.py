@@ -104,7 +104,8 @@ def _build_candidates(
         down_due_mono = math.inf
         if vote == "down":
             clock = context.failures[address]
-            is_withdrawn = damper.settled is None and _is_withdrawn(lb.name, address, context)
+            is_new = damper.settled is None and not damper.has_been_up
+            is_withdrawn = is_new and _is_withdrawn(lb.name, address, context)
             down_due_mono = clock.due_mono(0.0 if is_withdrawn else lb.policy.down_after_s)
             damper.has_continued_failure |= clock.is_continued
         if (due_mono := damper.settle(lb.policy, in_dns, now, down_due_mono)) is not None:
