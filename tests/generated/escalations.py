@@ -32,7 +32,7 @@ class Escalations:
     ) -> None:
         """Judge a message by the warnings that were sent from ``undisturbed_from`` on.
 
-        An outage that begins before ``own_ids_from`` may have the id that all members share.
+        An outage that is sent before ``own_ids_from`` may have the id that all members share.
         """
         warnings_by_id = self._open_warnings_by_id
         earlier = warnings_by_id.pop(message["id"], None)
@@ -42,8 +42,9 @@ class Escalations:
         # The titles are "outage (NAME)" and "endpoint failure (ADDRESS in NAME)".
         name = title.partition(" (")[2].removesuffix(")").rpartition(" in ")[2]
         if message["severity"] == "critical":
-            if earlier is None and title.startswith("outage ") and not message["worsened"]:
-                self._require_no_open_warning(name, title, max(undisturbed_from, own_ids_from))
+            is_new_outage = earlier is None and title.startswith("outage ")
+            if is_new_outage and sent_at >= own_ids_from and not message["worsened"]:
+                self._require_no_open_warning(name, title, undisturbed_from)
             return
         if earlier is None:
             if name in self._truth.balancers_by_name and title.startswith("endpoint failure "):

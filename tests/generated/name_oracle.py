@@ -101,12 +101,17 @@ class NameOracle:
                     )
                     if _may_drop_most_addresses(copy.balancer, oracle.served_values(copy)[0]):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.GUARD, copy)
-                    if any(
-                        oracle.expectations.usable_from(copy.balancer, entry) > now
-                        for entry in copy.balancer.listed_entries
-                    ):
+                    if self._may_have_no_healthy_address(copy.balancer):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.NONE_HEALTHY, copy)
                         release.may_be_emptied = copy.name.when_all_down == "none"
+
+    def _may_have_no_healthy_address(self, balancer: Balancer) -> bool:
+        """Return whether one of a name's sources has no address that is certainly usable."""
+        usable_from = self._oracle.expectations.usable_from
+        return any(
+            all(usable_from(balancer, entry) > self._truth.now() for entry in entries)
+            for entries in entries_by_kind(balancer).values()
+        )
 
     def on_approving(self, copies: Collection[ProviderCopy]) -> None:
         for release in self.released_names.values():
@@ -177,7 +182,7 @@ class NameOracle:
             *(entry.value for entry in release.copy.balancer.listed_entries),
         }
         if (
-            (new_values or release.may_be_emptied)
+            (new_values or (release.may_be_emptied and not self._truth.is_paused))
             and new_values <= own_values
             and self._truth.now() <= release.may_shrink_until
         ):

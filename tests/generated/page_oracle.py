@@ -237,11 +237,11 @@ class PageOracle:
 
     @property
     def _own_ids_from(self) -> float:
-        """Since when the leader has lasted, so that no other member may share its incidents."""
+        """From when every page is for an alert that began after the leader was known to last."""
         if self._ground_truth.scenario.members == 1:
             return LONG_AGO
         lasted_at = self._recovery_model.unsettled_at + NEW_LEADER_S
-        return max(lasted_at, self._member_absent_at + NEW_PROCESS_S)
+        return max(lasted_at, self._member_absent_at + NEW_PROCESS_S) + PAGE_DEADLINE_S
 
     def _active_causes(self) -> Iterator[Cause]:
         truth = self._ground_truth
