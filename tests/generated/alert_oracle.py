@@ -247,6 +247,14 @@ class AlertOracle:
             if not any(map(truth.is_in_outdated_name, copy.balancer.entries_by_server)):
                 yield from self._unknown_health_problems(copy)
 
+    def _awaits_reload(self, copy: ProviderCopy) -> bool:
+        """Return whether reloads fail, or the last one has failed and is not retried yet.
+
+        Row: "the provider fails".
+        """
+        is_unloaded = (copy.provider, copy.name.fqdn) in self._truth.unloaded_values
+        return is_unloaded or self._truth.faults_by_provider[copy.provider].outage == "reload"
+
     def _failure_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
@@ -262,7 +270,7 @@ class AlertOracle:
             for entry in copy.balancer.entries_by_server.values()
             if entry.is_listed or entry.value in owned_values
         }
-        is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
+        is_reload_outage = self._awaits_reload(copy)
         # Row: "a name server does not apply the change".
         verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
         failed_from = {a: time for a, time in bounds.failed_from.items() if a in checked_values}
@@ -309,7 +317,7 @@ class AlertOracle:
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         """Yield the failed addresses at the provider, with a limit that no blind spot extends."""
         oracle = self._oracle
-        if self._truth.faults_by_provider[copy.provider].outage == "reload":
+        if self._awaits_reload(copy):
             return
         provider_values = oracle.served_values(copy)[0]
         listed_values = {entry.value for entry in copy.balancer.listed_entries}
