@@ -660,7 +660,18 @@ class FailoverWatchdog:
             if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, now_mono), now_mono)
         }
-        return beyond_min_published(balancer.lb, ready_priorities or health.up_ips, failing_addrs)
+        priorities = ready_priorities or health.up_ips
+        # Selection counts the active priority's unknown addresses too, while they are in DNS.
+        published_addrs = balancer.view.published if balancer.view else None
+        unknown_addrs = set(health.unknown_ips).intersection(published_addrs or ())
+        unknown_addrs.difference_update(health.failing_ips)
+        active_priority = min(priorities.values())
+        priorities = priorities | {
+            endpoint.address: active_priority
+            for endpoint in (balancer.lb.endpoints if unknown_addrs else ())
+            if endpoint.address in unknown_addrs and endpoint.priority == active_priority
+        }
+        return beyond_min_published(balancer.lb, priorities, failing_addrs)
 
     def _safety_wait_end(
         self, balancer: Balancer, health: CastHealth, healthy_mono: float

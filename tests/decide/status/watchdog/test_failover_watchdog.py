@@ -267,6 +267,15 @@ def test_min_published_excuses_only_the_addresses_that_it_needs(min_published):
     assert len(sim.dns(WWW)) == 3
 
 
+def test_min_published_is_no_excuse_if_an_unknown_address_in_dns_meets_it():
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C, min_published=2))
+    sim.holds_writes = True
+    sim.vote_all({A: "down", B: "unknown"})
+    assert_fires_after(sim, 30)
+    sim.finish_writes()
+    assert sim.dns(WWW) == (B, IP_C)
+
+
 def min_published_sim(**policy) -> ControllerSim:
     """Simulate that B is down but kept in DNS, and the withdrawn C has just recovered."""
     sim = healthy_sim(make_balancer(WWW, A, B, IP_C, min_published=2, **policy))
