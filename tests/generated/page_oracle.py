@@ -237,7 +237,7 @@ class PageOracle:
 
     @property
     def _own_ids_from(self) -> float:
-        """From when every page is for an alert that began after the leader was known to last."""
+        """The time from which every page is for an alert that began under a lasting leader."""
         if self._ground_truth.scenario.members == 1:
             return LONG_AGO
         lasted_at = self._recovery_model.unsettled_at + NEW_LEADER_S

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from dnslb.decide.health.damping import FlapDamper
-from dnslb.decide.health.failure_clocks import FailureClock
+from dnslb.decide.health.failure_clocks import FailureClock, failing_since
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
@@ -188,8 +188,8 @@ class BalancerHealth:
 
     def removed_down_since(self, clocks: Mapping[str, FailureClock]) -> dict[str, float]:
         """Return the same for the removed addresses that a majority votes down."""
-        addresses = clocks.keys() & {endpoint.address for endpoint in self.lb.removed}
-        return {a: clocks[a].since_wall for a in addresses if clocks[a].counting_mono is not None}
+        removed = {endpoint.address for endpoint in self.lb.removed}
+        return {a: wall for a, wall in failing_since(clocks).items() if a in removed}
 
     def since_wall_by_clocks(self, clocks: Mapping[str, FailureClock]) -> list[float]:
         """Return ``since_wall``, with each failed check dating from its address's failure."""

@@ -61,7 +61,7 @@ class EmptiedName:
 
 @dataclass(frozen=True, slots=True)
 class FiringTimes:
-    """When an alert was recently seen firing, and for how many seconds each sample counts."""
+    """An alert's recent samples, each a wall-clock time and the seconds that it counts for."""
 
     samples: tuple[tuple[float, float], ...] = ()
 
