@@ -120,7 +120,9 @@ def write_config_and_get_argv(
     config_file.write_text(
         f'election = "singleton"\n{extra_toml}\n[lb]\n"www.example.org" = [{endpoints_toml}]\n'
     )
-    return ["-cfg", str(config_file), f"-control-socket={config_file.parent.absolute()}/x.sock"]
+    directory = config_file.parent.absolute()
+    path_flags = [f"-control-socket={directory}/x.sock", f"-state-dir={directory}"]
+    return ["-cfg", str(config_file), *path_flags]
 
 
 def test_each_endpoint_is_tried_once(

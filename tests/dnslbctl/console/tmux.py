@@ -42,8 +42,12 @@ class Tmux:
         )
 
     def _run_tmux(self, *args: str) -> str:
-        # Its locale decides whether it keeps what is not ASCII.
-        environ = {**os.environ, "LC_ALL": "C.UTF-8", "TERM": "xterm-256color"}
+        environ = {
+            **os.environ,
+            "LC_ALL": "C.UTF-8",  # decides whether tmux keeps what is not ASCII
+            "SHELL": "/bin/sh",  # the default is the account's, which may be nologin
+            "TERM": "xterm-256color",
+        }
         result = subprocess.run(
             ["tmux", "-u", "-S", str(self._socket_path), *args],
             env=environ,
