@@ -1,0 +1,38 @@
+"""What an instance stores for its next process when it stops."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.alerts.hold_down import SAMPLE_S
+from dnslb.config.load import load_config
+from dnslb.daemon.instance import Instance
+from dnslb.election.singleton import StateFileStore
+from dnslb.net.clock import Clock
+from tests.system.ports import free_port
+
+ALERT_KEY = "all-down www.example.org"
+
+
+@pytest.mark.slow
+async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Path) -> None:
+    path = tmp_path / "dnslb.toml"
+    path.write_text(
+        'election = "singleton"\ninstance-identifier = "a"\nport = 0\n'
+        f'provider = "file"\nfile-dir = "{tmp_path}"\nstate-dir = "{tmp_path}/state"\n'
+        f'control-socket = "{tmp_path}/s"\n'
+        f'[lb]\n"www.example.org" = ["tcp://127.0.0.1:{free_port()}"]\n'
+    )
+    instance = Instance(load_config(["--config", str(path)], {}, is_startup=True))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(instance.run)
+        await instance.ready.wait()
+        hold_down = instance._notifier.tracker.hold_down
+        while ALERT_KEY not in hold_down.to_stored(Clock().now()):
+            await trio.sleep(SAMPLE_S / 10)
+        instance.stop()
+    state = await StateFileStore(tmp_path / "state/notified.json", Clock()).read()
+    assert ALERT_KEY in state.facts.hold_downs
