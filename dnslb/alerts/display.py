@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from dnslb.alerts.problems import Problem
-from dnslb.alerts.root_causes import key_of
+from dnslb.alerts.root_causes import Key, key_of
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.model.grouping import group_by
@@ -49,11 +50,26 @@ def stored_alert(incident: Incident) -> StatusAlert:
     )
 
 
-def stored_peer_alert(incident: Incident, subject: str) -> StatusAlert:
-    """Return another alert of that root cause's kind, of which only the subject is stored."""
-    label = alert_label(incident.kind, incident.severity, subject)
-    sentence = f"{label} was raised before a restart or leader change"
-    return stored_alert(incident)._replace(subject=subject, sentence=sentence, facts=NO_FACTS)
+def stored_peer_alerts(incident: Incident, keys: Sequence[Key]) -> Iterator[StatusAlert]:
+    """Yield other alerts of such an incident, of which only the keys are stored.
+
+    The rarest kinds come first, because a message lists only its first alerts.
+    """
+    counts = Counter(kind for kind, _ in keys)
+    for kind, subject in sorted(keys, key=lambda key: counts[key[0]]):
+        shown_subject = _stored_subject(kind, subject)
+        label = alert_label(kind, incident.severity, shown_subject)
+        yield stored_alert(incident)._replace(
+            kind=kind,
+            subject=subject,
+            sentence=f"{label} was raised before a restart or leader change",
+            facts=NO_FACTS,
+        )
+
+
+def _stored_subject(kind: str, subject: str) -> str:
+    """Return a stored subject for display. A held change is stored under its RRset, not its id."""
+    return subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
 
 
 def completed(incident: Incident) -> Incident:
@@ -65,8 +81,7 @@ def completed(incident: Incident) -> Incident:
     if not incident.problems:
         return replace(incident, title=incident.title or "an earlier alert")
     kind, subject, severity = min(incident.problems, key=lambda entry: SEVERITIES.index(entry[2]))
-    # A held change is stored under its RRset, not its id.
-    label = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
+    label = _stored_subject(kind, subject)
     title = incident.title or alert_label(kind, severity, label)
     other_count = len(incident.problems) - 1
     return replace(incident, title=title, kind=kind, subject=label, others=other_count)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from dnslb.alerts.display import completed, shown_alerts, stored_alert, stored_peer_alert
+from dnslb.alerts.display import completed, shown_alerts, stored_alert, stored_peer_alerts
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
@@ -464,8 +464,8 @@ class IncidentLog:
             alerts.append(stored_alert(incident))
         if incident.others and not incident.sent_wall:
             seen = {*group.undelivered, *self._problems, *map(key_of, alerts)}
-            unseen = (key for key in group.members if key[0] == incident.kind and key not in seen)
-            alerts += (stored_peer_alert(incident, subject) for _, subject in unseen)
+            keys = (key for key, severity in group.members.items() if severity == incident.severity)
+            alerts += stored_peer_alerts(incident, [key for key in keys if key not in seen])
         if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
             # The obstacle is the news, and a message lists only its first alerts.
             alerts.sort(key=lambda alert: alert.kind == Kind.FAILOVER_BLOCKED)

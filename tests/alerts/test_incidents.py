@@ -633,6 +633,20 @@ def test_next_leader_names_the_alerts_that_an_undelivered_title_counts(poller) -
     assert [alert.subject for alert in new_poller.notifications[0].alerts] == ["api", "www"]
 
 
+@pytest.mark.parametrize("name_count", [1, 30])
+def test_next_leader_names_an_undelivered_alert_of_another_kind_first(poller, name_count) -> None:
+    """A message lists only its first alerts."""
+    poller.delivery_fails = True
+    blocked_keys = [("failover-blocked", f"n{number}") for number in range(name_count)]
+    poller.fire(*blocked_keys, ("server-silent", "the DNS server (one)"))
+    poller.wait(30)
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.wait(1)
+    _, alert, *others = new_poller.notifications[0].alerts
+    assert (alert.kind, len(others)) == ("server-silent", name_count - 1)
+    assert alert.sentence.endswith("(provider one) was raised before a restart or leader change")
+
+
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller: IncidentPoller,
 ) -> None:

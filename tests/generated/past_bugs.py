@@ -864,4 +864,18 @@ REGRESSION_SCENARIOS = {
         ),
         provider="file",
     ),
+    "a page that a new process delivers omits its alert of another kind": Scenario(
+        9411232,
+        www_names(1, 2, existing="same"),
+        (
+            START_STEP,
+            Step("receiver", how="hang", wait=0),
+            Step("break", target="example.org", how="hang", wait=0),
+            *(fail(1, 7), fail(2, 25)),
+            Step("receiver", wait=0),
+            Step("stop", target="leader", how="kill", wait=0),
+            Step("start", wait=60),
+        ),
+        verifies=False,
+    ),
 }
