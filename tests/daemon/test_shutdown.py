@@ -12,6 +12,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.election.singleton import StateFileStore
 from dnslb.net.clock import Clock
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port
 
 ALERT_KEY = "all-down www.example.org"
@@ -31,8 +32,10 @@ async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Pat
         nursery.start_soon(instance.run)
         await instance.ready.wait()
         hold_down = instance._notifier.tracker.hold_down
-        while ALERT_KEY not in hold_down.to_stored(Clock().now()):
-            await trio.sleep(SAMPLE_S / 10)
+        for _ in range(round(WAIT_TIMEOUT_S / SAMPLE_S)):
+            await trio.sleep(SAMPLE_S)
+            if ALERT_KEY in hold_down.to_stored(Clock().now()):
+                break
         instance.stop()
     state = await StateFileStore(tmp_path / "state/notified.json", Clock()).read()
     assert ALERT_KEY in state.facts.hold_downs
