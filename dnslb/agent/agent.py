@@ -151,8 +151,8 @@ class UpstreamSession:
         index_by_id = dict(zip(self.check_list.ids, self.check_list.monitor_indexes, strict=False))
         return [monitors[i] for monitor_id in ids if (i := index_by_id.get(monitor_id)) is not None]
 
-    def on_upstream_restarted(self) -> None:
-        """Make the monitor list and the votes due, because the upstream has lost our report."""
+    def on_report_requested(self) -> None:
+        """Make the monitor list and the votes due, after the upstream has restarted or stalled."""
         if self._posted_votes is not None:
             self._posted_votes = None
             self.next_sync_mono = 0.0
@@ -562,8 +562,8 @@ class HealthAgent:
     async def _poll_recheck_requests(self, session: UpstreamSession) -> None:
         """Long-poll the upstream for monitors that other agents see failing, and recheck them.
 
-        This only speeds up detection, and the first report after the upstream has restarted. If
-        it fails, the regular checks and reports still do both.
+        This only speeds up detection, and the first report after an upstream's restart or stall.
+        If it fails, the regular checks and reports still do both.
         """
         await session.recheck_support_event.wait()
         poll_client = session.upstream.new_long_poll_client()
@@ -579,7 +579,7 @@ class HealthAgent:
                     continue
                 failure_count = 0
                 if REPORT_REQUEST_ENTRY in ids:
-                    session.on_upstream_restarted()
+                    session.on_report_requested()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve_session`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
                 prefixed_ids = (id_ for id_ in ids if id_.startswith(RECHECK_PREFIX))

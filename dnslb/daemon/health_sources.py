@@ -110,10 +110,12 @@ class HealthSourceManager:
             self._prober.set_report_max_age(settings.report_max_age_s)
         self._start_or_stop_prober()
 
-    def discard_checks_in_flight(self) -> None:
-        """Discard the results of checks that were in progress during a long event loop stall."""
+    def on_long_stall(self) -> None:
+        """Discard the checks in flight, and get the new reports that withdrawals now wait for."""
         if self._prober is not None:
             self._prober.discard_in_flight()
+        if self._receiver is not None:
+            self._receiver.request_reports()
 
     async def _forward_report(self, report: Report) -> None:
         """Pass a health report to the other members and the controller.

@@ -73,6 +73,8 @@ class AgentSource(OpenableSource, Protocol):
 
     def recheck(self, monitors: Iterable[Monitor]) -> None: ...
 
+    def request_reports(self) -> None: ...
+
 
 class StoreSource(OpenableSource, MonitorListStore, Protocol):
     """A health source that also stores the monitor list for the agents."""

@@ -878,4 +878,15 @@ REGRESSION_SCENARIOS = {
         ),
         verifies=False,
     ),
+    "after a stall, a withdrawal waits for an agent's keep-alive": Scenario(
+        9411524,
+        www_names(1, 2, existing="same", down_after=5),
+        (
+            Step("start", wait=25),
+            Step("agent_fault", target="a1", how="stop", wait=0),
+            fail(2, 3),
+            Step("disturb", how="stall", wait=40, period=60),
+        ),
+        agents=2,
+    ),
 }

@@ -42,7 +42,7 @@ RECHECK_PREFIX = "anew:"
 Agents of older releases ignore it as an unknown id.
 """
 REPORT_REQUEST_ENTRY = "send-report"
-"""The entry in a long poll response by which a receiver without a report requests one.
+"""The entry in a long poll response by which a receiver requests a report.
 
 Agents of older releases ignore it as an unknown id.
 """

@@ -181,7 +181,7 @@ class AgentPostHandler:
         """The list that this agent last fetched in the legacy format."""
         self.recheck_queue = RecheckQueue()
         self.must_request_report = True
-        """True until the agent has posted to this process, or has been asked to."""
+        """Whether this process needs a report, and the agent's next poll must ask for it."""
         self._post_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
         self._clock = clock
@@ -340,6 +340,14 @@ class HealthdReceiver:
         now = self._clock.now()
         for handler in self._handlers_by_agent.values():
             handler.recheck_queue.add(recheck_ids, now.mono)
+
+    def request_reports(self) -> None:
+        """Ask all agents to post their votes now, instead of at their next keep-alive."""
+        now = self._clock.now()
+        for handler in self._handlers_by_agent.values():
+            handler.recheck_queue.add([REPORT_REQUEST_ENTRY], now.mono)
+            # That entry expires, and the agent's poll may have timed out.
+            handler.must_request_report = True
 
     async def open(self) -> None:
         """Load the certificates and open the listening sockets, unless that is done already.

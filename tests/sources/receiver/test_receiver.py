@@ -109,6 +109,18 @@ async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
         ]
 
 
+async def test_request_for_reports_waits_for_an_agent_that_polls_late(
+    receiver_harness: ReceiverHarness,
+) -> None:
+    async with receiver_harness.client() as client:
+        await client.post("", json=[])
+        receiver_harness.receiver.request_reports()
+        for handler in receiver_harness.receiver._handlers_by_agent.values():
+            handler.recheck_queue._drop_expired(now_mono=float("inf"))
+        response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
+    assert response.json() == [REPORT_REQUEST_ENTRY]
+
+
 async def test_newer_recheck_poll_supersedes_older(receiver_harness: ReceiverHarness) -> None:
     queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
     responses_by_poll: dict[int, list[str]] = {}
