@@ -882,8 +882,8 @@ REGRESSION_SCENARIOS = {
         9411524,
         www_names(1, 2, existing="same", down_after=5),
         (
-            Step("start", wait=25),
-            Step("agent_fault", target="a1", how="stop", wait=0),
+            START_STEP,
+            Step("agent_fault", target="a1", how="stop", wait=55),
             fail(2, 3),
             Step("disturb", how="stall", wait=40, period=60),
         ),
