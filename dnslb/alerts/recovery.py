@@ -115,7 +115,7 @@ def may_still_be_true(
     if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
         return lacks_quorum(status)
     if entry.scope == "site":
-        return _is_site_unknown(status, subject)
+        return is_site_unknown(status, subject)
     if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.dormant_names:
         return True
     if entry.scope == "zone":
@@ -143,7 +143,7 @@ def _is_name_unknown(
     return is_replaced or _is_health_unknown(status, kind, view, addresses)
 
 
-def _is_site_unknown(status: Status, name: str) -> bool:
+def is_site_unknown(status: Status, name: str) -> bool:
     """Return whether a site has no healthy address, and may have one of unknown health."""
     if (site := next((site for site in status.sites if site.name == name), None)) is None:
         return bool(status.missing_names)

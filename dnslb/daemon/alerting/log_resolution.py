@@ -7,9 +7,10 @@ if another alert took over (`find_successor`), if the evidence for evaluating it
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
+from dnslb.alerts.recovery import is_site_unknown
 from dnslb.alerts.root_causes import cause_chain, key_of, link_to_root_causes
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
@@ -23,6 +24,8 @@ from dnslb.model.views.status import (
     Status,
     StatusAlert,
 )
+
+_STILL_IN_DNS = "the failed address is not known to have left DNS"
 
 
 class OutageRenameDetector:
@@ -97,6 +100,8 @@ def missing_evidence(alert: StatusAlert, fields: Mapping[str, str], status: Stat
     log fields.
     """
     catalog_entry = entry_of(alert.kind)
+    if catalog_entry.scope == "site" and is_site_unknown(status, alert.subject):
+        return "the site's health is unknown"
     if alert.kind in (OUTAGE, Kind.DISAGREEMENT, Kind.POSSIBLY_DOWN) or (
         Kind.OUTAGE.entry in catalog_entry.causes and catalog_entry.scope != "change"
     ):
@@ -155,18 +160,20 @@ def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Sta
     if lb and any(e.endpoint.address in LOCAL_ONLY_ADDRESSES for e in lb.endpoints):
         return "the address is still configured, but is not in use now"
     lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.FAILOVER_BLOCKED else None
-    if lb and _may_serve_failure(alert, lb):
-        return "the failed address is not known to have left DNS"
+    if lb and _may_serve_failure(lb, alert.facts.failed if alert.facts else ()):
+        return _STILL_IN_DNS
     # A follower's outage alert gives way to the leader's, which may have another subject.
     addresses = fields.get("address", "").split(",")
     for lb in _affected_lb_views(alert, fields, status) if alert.kind == OUTAGE else ():
         if any(down_address.address in addresses for down_address in lb.down_addresses):
             return "the failure is now reported in another alert"
+        if _may_serve_failure(lb, addresses):
+            return _STILL_IN_DNS
     return None
 
 
-def _may_serve_failure(alert: StatusAlert, lb: LoadBalancerView) -> bool:
+def _may_serve_failure(lb: LoadBalancerView, failed_addresses: Iterable[str]) -> bool:
     """Return whether one of an alert's failed addresses is still down, and may be in DNS."""
     down_addresses = lb.down_since.keys() | lb.removed_down_since.keys()
-    addresses = down_addresses.intersection(alert.facts.failed if alert.facts else ())
+    addresses = down_addresses.intersection(failed_addresses)
     return bool(addresses if lb.published is None else addresses.intersection(lb.published))
