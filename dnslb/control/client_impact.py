@@ -82,6 +82,21 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield entry_of(alert.kind).title
     yield from _describe_new_names(status)
+    yield from _describe_unconfirmed_failures(lbs)
+
+
+def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[str]:
+    for lb in (lb for lb in lbs if lb.living + lb.down_count < lb.total):
+        for endpoint in lb.endpoints:
+            if (
+                endpoint.published
+                and endpoint.verdict.state == "unknown"
+                and endpoint.verdict.downs
+            ):
+                yield (
+                    f"{endpoint.endpoint.address.removesuffix('.')} is in DNS for {lb.name} and "
+                    "fails a check, but the agents have no majority"
+                )
 
 
 def _describe_new_names(status: Status) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.control.served_records import served_dns_message
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.reasons import decode_reasons
 
@@ -111,3 +112,15 @@ def test_outage_alert_claims_nothing_about_dns_if_the_zone_is_unreadable() -> No
     assert outage_alert.sentence == (
         f"{IP_B} in {WWW} has been down since checks began; 1 of 2 endpoints healthy"
     )
+
+
+def test_address_in_dns_that_fails_without_a_majority_may_affect_clients() -> None:
+    sim = healthy_sim()
+    sim.vote_all({IP_B: "unknown"})
+    assert served_dns_message(sim.status)["impact"]["level"] == "none"
+    sim.vote(sim.settings.agents[0], {IP_B: "down"})
+    assert served_dns_message(sim.status)["impact"] == {
+        "level": "possible",
+        "sentence": f"clients may be affected: {IP_B} is in DNS for {WWW} and fails a check, "
+        "but the agents have no majority",
+    }
