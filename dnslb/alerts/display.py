@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from dnslb.alerts.problems import Problem
-from dnslb.alerts.root_causes import Key, key_of
+from dnslb.alerts.root_causes import key_of
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.model.grouping import group_by
-from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
 
 
@@ -50,26 +49,32 @@ def stored_alert(incident: Incident) -> StatusAlert:
     )
 
 
-def stored_peer_alerts(incident: Incident, keys: Sequence[Key]) -> Iterator[StatusAlert]:
-    """Yield other alerts of such an incident, of which only the keys are stored.
+def shown_subject(alert: StatusAlert) -> str:
+    facts = alert.facts or NO_FACTS
+    return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)
 
-    The rarest kinds come first, because a message lists only its first alerts.
-    """
-    counts = Counter(kind for kind, _ in keys)
-    for kind, subject in sorted(keys, key=lambda key: counts[key[0]]):
-        shown_subject = _stored_subject(kind, subject)
-        label = alert_label(kind, incident.severity, shown_subject)
-        yield stored_alert(incident)._replace(
+
+def to_unsent(alert: StatusAlert) -> UnsentAlert:
+    return UnsentAlert(str(alert.kind), alert.subject, alert.severity, shown_subject(alert))
+
+
+def stored_unsent_alerts(
+    incident: Incident, unsent: Iterable[UnsentAlert], known: Sequence[StatusAlert]
+) -> list[StatusAlert]:
+    """Return the root causes that an earlier sender could not deliver, except ``known`` ones."""
+    known_keys = {*map(key_of, known), *((alert.kind, shown_subject(alert)) for alert in known)}
+    return [
+        stored_alert(incident)._replace(
+            severity=severity,
             kind=kind,
             subject=subject,
-            sentence=f"{label} was raised before a restart or leader change",
-            facts=NO_FACTS,
+            sentence=f"{alert_label(kind, severity, shown)} was raised before a restart or "
+            "leader change",
+            facts=NO_FACTS._replace(shown_subject=shown),
         )
-
-
-def _stored_subject(kind: str, subject: str) -> str:
-    """Return a stored subject for display. A held change is stored under its RRset, not its id."""
-    return subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
+        for kind, subject, severity, shown in unsent
+        if known_keys.isdisjoint({(kind, subject), (kind, shown)})
+    ]
 
 
 def completed(incident: Incident) -> Incident:
@@ -81,7 +86,8 @@ def completed(incident: Incident) -> Incident:
     if not incident.problems:
         return replace(incident, title=incident.title or "an earlier alert")
     kind, subject, severity = min(incident.problems, key=lambda entry: SEVERITIES.index(entry[2]))
-    label = _stored_subject(kind, subject)
+    # A held change is stored under its RRset, not its id.
+    label = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
     title = incident.title or alert_label(kind, severity, label)
     other_count = len(incident.problems) - 1
     return replace(incident, title=title, kind=kind, subject=label, others=other_count)

@@ -17,23 +17,31 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from dnslb.alerts.display import completed, shown_alerts, stored_alert, stored_peer_alerts
+from dnslb.alerts.display import (
+    completed,
+    shown_alerts,
+    shown_subject,
+    stored_alert,
+    stored_unsent_alerts,
+    to_unsent,
+)
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
 from dnslb.alerts.root_causes import Key, key_of
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.alert_titles import display_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.model.current_time import Now
-from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import NO_FACTS, SEVERITIES, Severity, StatusAlert
+from dnslb.model.state.notified_incidents import Incident, UnsentAlert
+from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
 
 STORED_ALERTS_MAX = 1000
 """How many alerts of an incident are stored. The next leader regroups the others."""
 _STORED_EVIDENCE_MAX = 16
+_STORED_UNSENT_MAX = 100
+"""More than a message lists, so that it still says that there are others."""
 _ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
 _ESCALATION = ("warning", "critical")
 _FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
@@ -79,12 +87,19 @@ class _Group:
     """The evidence of its causes, and when one of its alerts last showed each."""
     undelivered: dict[Key, tuple[Problem, float]] = field(default_factory=dict)
     """While a message is due, its problems and the wall-clock time when each was last seen."""
+    inherited_unsent: tuple[UnsentAlert, ...] = ()
+    """While a message is due, the root causes that an earlier sender could not deliver."""
     first_suspects: frozenset[str] = frozenset()
     """The `Problem.suspects` when it opened, which are no reason to send it again."""
 
     def has_cause_of(self, problem: Problem) -> bool:
         """Return False for an alert with a new root cause, which is notified by itself."""
         return problem.root in self.members
+
+    def forget_undelivered(self) -> None:
+        self.undelivered.clear()
+        self.inherited_unsent = ()
+        self.update(unsent_alerts=())
 
     def update(self, **changes: object) -> None:
         self.incident = replace(self.incident, **changes)  # type: ignore[arg-type]
@@ -166,14 +181,16 @@ class IncidentLog:
         while a critical alert of either one fires.
         """
         problems = tuple(p for p in incident.problems if p[:2] not in self._group_by_key)
-        unsent = 0
+        incident = replace(incident, unsent=0, unsent_alerts=())
         if (group := self._groups.get(incident.id)) is not None:
             firing = (p for p in problems if p[2] == "critical" and self._fires(p[:2], "critical"))
             problems = tuple(firing)
             problems += group.incident.problems if problems else ()
-            unsent = group.incident.unsent
+            incident = replace(
+                incident, unsent=group.incident.unsent, unsent_alerts=group.incident.unsent_alerts
+            )
         if problems:
-            self._restore(replace(incident, problems=problems, unsent=unsent), now.mono)
+            self._restore(replace(incident, problems=problems), now.mono)
 
     def continue_incident(self, incident: Incident, now: Now) -> None:
         """Continue another log's incident with its undelivered messages, as after a restart."""
@@ -191,6 +208,7 @@ class IncidentLog:
     def _restore(self, incident: Incident, counts_from_mono: float) -> None:
         evidence = dict.fromkeys(incident.evidence, counts_from_mono)
         group = self._groups[incident.id] = _Group(incident, evidence=evidence)
+        group.inherited_unsent = incident.unsent_alerts
         returns_by_key = {entry[:2]: entry[2] for entry in incident.returns}
         for kind, subject, severity in incident.problems:
             key = (kind, subject)
@@ -321,7 +339,6 @@ class IncidentLog:
             self._release_unrelated_warnings(escalated, problems)
         alerts = shown_alerts([*problems, *self._firing(group.members if group else ())])
         others = len(alerts) - 1
-        facts = alert.facts or NO_FACTS
         incident = Incident(
             incident_id,
             alert.severity,
@@ -330,7 +347,7 @@ class IncidentLog:
             (),
             title=label_of(alert),
             kind=alert.kind,
-            subject=facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server),
+            subject=shown_subject(alert),
             others=others,
             unsent=1 + (group.incident.unsent if group else 0),
             affects_clients=_is_harmful(problems) or bool(old and old.affects_clients),
@@ -364,7 +381,7 @@ class IncidentLog:
     def _release_unrelated_warnings(self, group: _Group, critical: Sequence[Problem]) -> None:
         """Take the warnings that must not keep ``critical`` open out of its incident."""
         shown_keys = {key_of(problem.alert) for problem in critical}
-        group.undelivered.clear()
+        group.forget_undelivered()
         group.evidence.clear()
         for key in group.members.keys() - _site_warnings(critical):
             problem = self._problems.get(key)
@@ -414,11 +431,14 @@ class IncidentLog:
     def _remember_undelivered(self, group: _Group, now: Now) -> None:
         """Keep the firing alerts of an unsent incident, which may end before it is delivered."""
         if not group.incident.unsent:
-            group.undelivered.clear()
             return
         for key, severity in group.members.items():
             if self._fires(key, severity) and group.has_cause_of(self._problems[key]):
                 group.undelivered[key] = (self._problems[key], now.wall)
+        by_key = {unsent[:2]: unsent for unsent in group.inherited_unsent}
+        for alert in shown_alerts(problem for problem, _ in group.undelivered.values()):
+            by_key[key_of(alert)] = to_unsent(alert)
+        group.update(unsent_alerts=tuple(by_key.values())[:_STORED_UNSENT_MAX])
 
     def _firing(self, keys: Iterable[Key]) -> list[Problem]:
         return [self._problems[key] for key in keys if key in self._problems]
@@ -462,20 +482,22 @@ class IncidentLog:
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
             alerts.append(stored_alert(incident))
-        if incident.others and not incident.sent_wall:
-            seen = {*group.undelivered, *self._problems, *map(key_of, alerts)}
-            keys = (key for key, severity in group.members.items() if severity == incident.severity)
-            alerts += stored_peer_alerts(incident, [key for key in keys if key not in seen])
+        alerts += stored_unsent_alerts(incident, group.inherited_unsent, alerts)
         if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
             # The obstacle is the news, and a message lists only its first alerts.
             alerts.sort(key=lambda alert: alert.kind == Kind.FAILOVER_BLOCKED)
         return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
 
     def _ended_alerts(self, group: _Group) -> Iterator[StatusAlert]:
-        """Yield an incident's undelivered alerts that have ended, the latest first."""
+        """Yield an incident's undelivered alerts that have ended, the latest first.
+
+        One that now has a cause outside the incident counts too, since that cause may never be
+        notified, unless it only continues another of the incident's alerts.
+        """
         by_end_time: dict[float, list[Problem]] = {}
         for key, (problem, seen_wall) in group.undelivered.items():
-            if not (group.incident.problems and self._fires(key, problem.severity)):
+            is_firing = group.incident.problems and self._fires(key, problem.severity)
+            if not is_firing or not (group.has_cause_of(self._problems[key]) or problem.continues):
                 by_end_time.setdefault(seen_wall, []).append(problem)
         for seen_wall in sorted(by_end_time, reverse=True):
             for alert in shown_alerts(by_end_time[seen_wall]):
@@ -488,6 +510,8 @@ class IncidentLog:
         if message.state == "firing":
             unsent = max(group.incident.unsent - message.incident.unsent, 0)
             group.update(unsent=unsent, sent_wall=now.wall)
+            if not unsent:
+                group.forget_undelivered()
             is_first = not (message.incident.sent_wall or group.incident.has_worsened)
             if is_first and self._has_seen_alerts and not _is_harmful(self._firing(group.members)):
                 group.update(affects_clients=False)  # That message could not report an impact.

@@ -633,18 +633,63 @@ def test_next_leader_names_the_alerts_that_an_undelivered_title_counts(poller) -
     assert [alert.subject for alert in new_poller.notifications[0].alerts] == ["api", "www"]
 
 
-@pytest.mark.parametrize("name_count", [1, 30])
-def test_next_leader_names_an_undelivered_alert_of_another_kind_first(poller, name_count) -> None:
-    """A message lists only its first alerts."""
+def alert_keys(notification: Notification) -> list[tuple[str, str]]:
+    return [(alert.kind, alert.subject) for alert in notification.alerts]
+
+
+def test_next_leader_names_undelivered_causes_of_any_kind_but_no_consequence(poller) -> None:
+    server_key = ("server-silent", f"{DNS_SUBJECT} (one)")
     poller.delivery_fails = True
-    blocked_keys = [("failover-blocked", f"n{number}") for number in range(name_count)]
-    poller.fire(*blocked_keys, ("server-silent", "the DNS server (one)"))
+    poller.fire(ALL_DOWN_KEY, server_key)
+    poller.fire(("failover-blocked", "api"), causes=(server_key,))
     poller.wait(30)
     new_poller = IncidentPoller(poller.log.incidents)
     new_poller.wait(1)
-    _, alert, *others = new_poller.notifications[0].alerts
-    assert (alert.kind, len(others)) == ("server-silent", name_count - 1)
-    assert alert.sentence.endswith("(provider one) was raised before a restart or leader change")
+    (notification,) = new_poller.notifications
+    assert alert_keys(notification) == [ALL_DOWN_KEY, server_key]
+    sentence = notification.alerts[1].sentence
+    assert sentence.endswith("(provider one) was raised before a restart or leader change")
+
+
+def test_next_leader_names_an_undelivered_obstacle(poller: IncidentPoller) -> None:
+    poller.fire(FAILOVER_BLOCKED_KEY)
+    assert poller.wait(30) == ["firing www: failover-blocked"]
+    poller.delivery_fails = True
+    poller.fire(SERVER_SILENT_KEY)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(SERVER_SILENT_KEY,))
+    poller.wait(5)
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.wait(1)
+    assert SERVER_SILENT_KEY in alert_keys(new_poller.notifications[0])
+
+
+def test_undelivered_alert_is_named_although_it_now_has_another_cause(poller) -> None:
+    """That cause may end before it is notified."""
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY, ("failover-blocked", "api"))
+    poller.wait(30)
+    poller.fire(SERVER_SILENT_KEY)
+    poller.fire(("failover-blocked", "api"), causes=(SERVER_SILENT_KEY,))
+    poller.delivery_fails = False
+    poller.wait(1)
+    assert alert_keys(poller.notifications[0]) == [ALL_DOWN_KEY, ("failover-blocked", "api")]
+
+
+def test_adopting_an_incident_with_the_same_id_keeps_the_undelivered_alerts(poller) -> None:
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY, SERVER_SILENT_KEY)
+    poller.wait(30)
+    (incident,) = poller.log.incidents
+    new_poller = IncidentPoller([incident])
+    new_poller.delivery_fails = True
+    new_poller.fire(FAILOVER_BLOCKED_KEY)
+    new_poller.wait(1)
+    problems = ((*FAILOVER_BLOCKED_KEY, "critical"),)
+    delivered = Incident(incident.id, "critical", 900.0, "blocked", problems, sent_wall=990.0)
+    new_poller.log.adopt_incident(delivered, new_poller.now)
+    new_poller.delivery_fails = False
+    new_poller.wait(1)
+    assert {*alert_keys(new_poller.notifications[0])} >= {ALL_DOWN_KEY, SERVER_SILENT_KEY}
 
 
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(

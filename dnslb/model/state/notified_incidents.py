@@ -3,8 +3,18 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from dnslb.model.views.status import Severity
+
+
+class UnsentAlert(NamedTuple):
+    """A root cause that a message must name, even if its next sender has never seen it."""
+
+    kind: str
+    subject: str
+    severity: Severity
+    shown_subject: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,3 +54,5 @@ class Incident:
     """The kind and subject of each of its alerts that has recently returned, and how often."""
     ended_wall: float = 0.0
     """Since when all its alerts are known to be gone; 0 if they are not."""
+    unsent_alerts: tuple[UnsentAlert, ...] = ()
+    """The root causes for the firing notification that is due, if any."""
