@@ -95,7 +95,7 @@ def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[
             ):
                 yield (
                     f"{endpoint.endpoint.address.removesuffix('.')} is in DNS for {lb.name} and "
-                    "fails a check, but the agents have no majority"
+                    "fails a check, but its health counts as unknown"
                 )
 
 

@@ -100,7 +100,7 @@ def missing_evidence(alert: StatusAlert, fields: Mapping[str, str], status: Stat
     log fields.
     """
     catalog_entry = entry_of(alert.kind)
-    if catalog_entry.scope == "site" and is_site_unknown(status, alert.subject):
+    if alert.kind == Kind.SITE_DOWN and is_site_unknown(status, alert.subject):
         return "the site's health is unknown"
     if alert.kind in (OUTAGE, Kind.DISAGREEMENT, Kind.POSSIBLY_DOWN) or (
         Kind.OUTAGE.entry in catalog_entry.causes and catalog_entry.scope != "change"

@@ -122,5 +122,5 @@ def test_address_in_dns_that_fails_without_a_majority_may_affect_clients() -> No
     assert served_dns_message(sim.status)["impact"] == {
         "level": "possible",
         "sentence": f"clients may be affected: {IP_B} is in DNS for {WWW} and fails a check, "
-        "but the agents have no majority",
+        "but its health counts as unknown",
     }
