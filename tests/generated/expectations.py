@@ -83,6 +83,8 @@ class ExpectationModel:
         """When any member was last started."""
         self.ready_from = NEVER
         """When a leader has certainly been elected."""
+        self.handed_over_at = LONG_AGO
+        """When dnslb last changed its leader by itself."""
         self.agents_ready_from = LONG_AGO
         """When every standalone agent that runs is certainly connected."""
         self.leader_load_times: dict[str, float] = {}
@@ -307,7 +309,7 @@ class ExpectationModel:
         removed_at = entry.listing_changed_at
         if balancer.name.source in ("host", "srv"):
             # Row: "a DNS source no longer returns an address".
-            polled_from = max(removed_at, self.ready_from)
+            polled_from = max(removed_at, self.ready_from, self.handed_over_at)
             removed_at = balancer.blind_spots.stalls.after_total(polled_from, DNS_SOURCE_REMOVAL_S)
             lag_s = 0
         known_times = [

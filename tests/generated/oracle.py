@@ -181,7 +181,7 @@ class Oracle:
         self._reset_adoption_state()
 
     def on_handover(self) -> None:
-        self.handed_over_at = self.ground_truth.now()
+        self.handed_over_at = self.expectations.handed_over_at = self.ground_truth.now()
         self._reset_adoption_state()
 
     def _reset_adoption_state(self) -> None:
