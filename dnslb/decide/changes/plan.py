@@ -19,6 +19,7 @@ from dnslb.decide.changes.held_changes import (
 from dnslb.decide.changes.record_diff import (
     diff_load_balancer,
     is_adoptable,
+    is_created_by_another,
     matches_our_write,
     owned_from_existing,
 )
@@ -182,6 +183,8 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
         recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
         write_ahead.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
+    if rrset and key in write_ahead.owned and is_created_by_another(rrset, write_ahead.owned[key]):
+        write_ahead.set_owned(key, None)  # The intent to create it gave dnslb no claim.
     if not rrset or not is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key)):
         return
     if not is_adoption_rejected(draft, balancer, key):

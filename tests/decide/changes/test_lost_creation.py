@@ -1,0 +1,42 @@
+"""An RRset that someone else creates before dnslb's own creation succeeds is not dnslb's."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.dns.records import Failure
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.interruptions import WWW, A, B, successor_of
+
+FOREIGN = "203.0.113.7"
+
+
+def sim_with_failed_creation() -> ControllerSim:
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
+    sim.refuse_writes(Failure("unknown", "timed out"))
+    sim.vote_all("up")
+    sim.wait(5)
+    assert sim.refused_write_count
+    sim.refuse_writes(None)
+    return sim
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_records_that_appear_during_a_creation_need_approval(is_restarted: bool) -> None:
+    sim = sim_with_failed_creation()
+    sim.publish(WWW, FOREIGN)
+    if is_restarted:
+        sim = successor_of(sim).start()
+        sim.vote_all("up")
+    sim.wait(60)
+    assert sim.dns(WWW) == (FOREIGN,)
+    assert sim.command("approve", *sim.held_ids()).ok
+    sim.wait(5)
+    assert sim.dns(WWW) == (A, B)
+
+
+def test_partly_applied_creation_is_completed() -> None:
+    sim = sim_with_failed_creation()
+    sim.publish(WWW, A)
+    sim.wait(60)
+    assert sim.dns(WWW) == (A, B)
