@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import Problem
 from dnslb.alerts.root_causes import key_of
 from dnslb.api.alert_kinds import Kind
@@ -55,26 +56,25 @@ def shown_subject(alert: StatusAlert) -> str:
 
 
 def to_unsent(alert: StatusAlert) -> UnsentAlert:
-    return UnsentAlert(str(alert.kind), alert.subject, alert.severity, shown_subject(alert))
+    is_only_held = (alert.facts or NO_FACTS).is_only_held
+    return UnsentAlert(
+        str(alert.kind), alert.subject, alert.severity, shown_subject(alert), is_only_held
+    )
 
 
 def stored_unsent_alerts(
     incident: Incident, unsent: Iterable[UnsentAlert], known: Sequence[StatusAlert]
-) -> list[StatusAlert]:
-    """Return the root causes that an earlier sender could not deliver, except ``known`` ones."""
+) -> Iterator[StatusAlert]:
+    """Yield the root causes that an earlier sender could not deliver, except ``known`` ones."""
     known_keys = {*map(key_of, known), *((alert.kind, shown_subject(alert)) for alert in known)}
-    return [
-        stored_alert(incident)._replace(
-            severity=severity,
-            kind=kind,
-            subject=subject,
-            sentence=f"{alert_label(kind, severity, shown)} was raised before a restart or "
-            "leader change",
-            facts=NO_FACTS._replace(shown_subject=shown),
-        )
-        for kind, subject, severity, shown in unsent
-        if known_keys.isdisjoint({(kind, subject), (kind, shown)})
-    ]
+    for kind, subject, severity, shown, is_only_held in unsent:
+        if known_keys.isdisjoint({(kind, subject), (kind, shown)}):
+            facts = NO_FACTS._replace(shown_subject=shown, is_only_held=is_only_held)
+            alert = stored_alert(incident)._replace(
+                severity=severity, kind=kind, subject=subject, facts=facts
+            )
+            sentence = f"{label_of(alert)} was raised before a restart or leader change"
+            yield alert._replace(sentence=sentence)
 
 
 def completed(incident: Incident) -> Incident:

@@ -13,6 +13,7 @@ of the provider's error.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
@@ -438,7 +439,10 @@ class IncidentLog:
         by_key = {unsent[:2]: unsent for unsent in group.inherited_unsent}
         for alert in shown_alerts(problem for problem, _ in group.undelivered.values()):
             by_key[key_of(alert)] = to_unsent(alert)
-        group.update(unsent_alerts=tuple(by_key.values())[:_STORED_UNSENT_MAX])
+        # The rarest kinds come first, because a message lists only its first alerts.
+        counts = Counter(kind for kind, _ in by_key)
+        unsent = sorted(by_key.values(), key=lambda alert: counts[alert.kind])
+        group.update(unsent_alerts=tuple(unsent[:_STORED_UNSENT_MAX]))
 
     def _firing(self, keys: Iterable[Key]) -> list[Problem]:
         return [self._problems[key] for key in keys if key in self._problems]
@@ -482,7 +486,10 @@ class IncidentLog:
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
             alerts.append(stored_alert(incident))
-        alerts += stored_unsent_alerts(incident, group.inherited_unsent, alerts)
+        # An alert that has left the incident, and fires again, opens another one.
+        returned_keys = self._problems.keys() - group.members.keys()
+        unsent = (alert for alert in group.inherited_unsent if alert[:2] not in returned_keys)
+        alerts += stored_unsent_alerts(incident, unsent, tuple(alerts))
         if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
             # The obstacle is the news, and a message lists only its first alerts.
             alerts.sort(key=lambda alert: alert.kind == Kind.FAILOVER_BLOCKED)
@@ -497,7 +504,8 @@ class IncidentLog:
         by_end_time: dict[float, list[Problem]] = {}
         for key, (problem, seen_wall) in group.undelivered.items():
             is_firing = group.incident.problems and self._fires(key, problem.severity)
-            if not is_firing or not (group.has_cause_of(self._problems[key]) or problem.continues):
+            is_own = key in group.members and not problem.continues
+            if not is_firing or (is_own and not group.has_cause_of(self._problems[key])):
                 by_end_time.setdefault(seen_wall, []).append(problem)
         for seen_wall in sorted(by_end_time, reverse=True):
             for alert in shown_alerts(by_end_time[seen_wall]):

@@ -16,7 +16,7 @@ from dnslb.alerts.root_causes import link_to_outages, link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
-from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import (
     DNS_SUBJECT,
     AlertFacts,
@@ -649,6 +649,47 @@ def test_next_leader_names_undelivered_causes_of_any_kind_but_no_consequence(pol
     assert alert_keys(notification) == [ALL_DOWN_KEY, server_key]
     sentence = notification.alerts[1].sentence
     assert sentence.endswith("(provider one) was raised before a restart or leader change")
+
+
+def test_next_leader_names_the_rarest_undelivered_cause_first(poller: IncidentPoller) -> None:
+    poller.delivery_fails = True
+    poller.fire(*(("failover-blocked", f"n{number}") for number in range(200)), SERVER_SILENT_KEY)
+    poller.wait(30)
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.wait(1)
+    assert SERVER_SILENT_KEY in alert_keys(new_poller.notifications[0])[:2]
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_delayed_page_leaves_a_returned_alert_to_its_new_incident(poller, is_restarted) -> None:
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY, SERVER_SILENT_KEY)
+    poller.wait(30)
+    poller.resolve(SERVER_SILENT_KEY)
+    if is_restarted:
+        poller = IncidentPoller(poller.log.incidents)
+        poller.delivery_fails = True
+        poller.fire(ALL_DOWN_KEY)
+    poller.wait(2 * STARTUP_GRACE_S)
+    poller.fire(SERVER_SILENT_KEY)
+    poller.wait(30)
+    poller.delivery_fails = False
+    poller.wait(1)
+    assert [*map(alert_keys, poller.notifications)] == [[ALL_DOWN_KEY], [SERVER_SILENT_KEY]]
+
+
+def test_next_leader_does_not_call_an_undelivered_held_withdrawal_an_outage() -> None:
+    unsent = UnsentAlert("outage", "192.0.2.1", "critical", "www", is_only_held=True)
+    problems = ((*ZONE, "critical"),)
+    poller = IncidentPoller(
+        [
+            Incident(
+                "1", "critical", 900.0, "zone error", problems, unsent=1, unsent_alerts=(unsent,)
+            )
+        ]
+    )
+    poller.wait(1)
+    assert poller.notifications[0].alerts[1].sentence.startswith("withdrawal held (www) was raised")
 
 
 def test_next_leader_names_an_undelivered_obstacle(poller: IncidentPoller) -> None:

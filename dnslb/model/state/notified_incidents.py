@@ -15,6 +15,7 @@ class UnsentAlert(NamedTuple):
     subject: str
     severity: Severity
     shown_subject: str
+    is_only_held: bool = False
 
 
 @dataclass(frozen=True, slots=True)
