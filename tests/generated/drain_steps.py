@@ -106,7 +106,8 @@ class DrainSteps:
         return Override(step.how, target, subject, lb, revision_by_name)
 
     async def _issue_override(self, override: Override) -> None:
-        allowed_errors = () if override.revisions_by_fqdn else ("no endpoint matches",)
+        no_match = f"no endpoint in {override.lb} matches" if override.lb else "no endpoint matches"
+        allowed_errors = () if override.revisions_by_fqdn else (no_match,)
         if self.oracle.may_refuse(override):
             allowed_errors += ("would leave", "min-published", "may return to DNS")
         must_refuse = self.oracle.must_refuse(override)

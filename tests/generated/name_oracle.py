@@ -45,10 +45,10 @@ class ReleasedName:
     released_at: float
     needs_approval: bool
     """Whether more than half of its table's names disappeared together."""
-    may_shrink_until: float = LONG_AGO
-    """Until when dnslb may act on the remaining ones of several sources, which it reads in turn."""
+    may_change_until: float = LONG_AGO
+    """Until when dnslb may act on a source that it has not read again yet."""
     may_be_emptied: bool = False
-    """Whether those may have no healthy address, and ``when-all-down`` then publishes none."""
+    """Whether one of several may have no healthy address, so that ``when-all-down`` empties it."""
 
 
 def _may_drop_most_addresses(balancer: Balancer, published_values: set[str]) -> bool:
@@ -94,11 +94,9 @@ class NameOracle:
                 self.released_names[key] = release = ReleasedName(
                     copy, now, needs_approval=len(removed_lbs) > remaining_count
                 )
+                write_s = oracle.write_times_for(copy, is_urgent=False).write_s
+                release.may_change_until = now + SOURCE_LAG_S[copy.name.source] + write_s
                 if len(entries_by_kind(copy.balancer)) > 1:
-                    lag_s = SOURCE_LAG_S[copy.name.source]
-                    release.may_shrink_until = (
-                        now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
-                    )
                     if _may_drop_most_addresses(copy.balancer, oracle.served_values(copy)[0]):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.GUARD, copy)
                     if self._may_have_no_healthy_address(copy.balancer):
@@ -184,7 +182,7 @@ class NameOracle:
         if (
             (new_values or (release.may_be_emptied and not self._truth.is_paused))
             and new_values <= own_values
-            and self._truth.now() <= release.may_shrink_until
+            and self._truth.now() <= release.may_change_until
         ):
             self.on_write(release.copy, old_values, new_values)
             return

@@ -218,7 +218,7 @@ class NameSteps:
         if (release := self.oracle.released_names.get((step.target, provider))) is None:
             return
         # A write that is under way could not be told from one that dnslb must not make.
-        await self._apply_truth_and_advance(release.may_shrink_until - self._truth.now())
+        await self._apply_truth_and_advance(release.may_change_until - self._truth.now())
         if not self.oracle.may_be_deleting(release):
             self._runner.log(f"EDIT: {release.copy.key} -> {FOREIGN_ADDRESS}")
             self._runner.installation.edit(step.target, provider, {FOREIGN_ADDRESS})
