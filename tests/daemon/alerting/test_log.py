@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import json
 import random
 from dataclasses import replace
 from typing import Any
@@ -24,9 +22,6 @@ from dnslb.daemon.alerting.log_throttle import (
     AlertLogThrottle,
 )
 from dnslb.daemon.observe.event_log import EventLog
-from dnslb.daemon.observe.logs import set_up_logging
-from dnslb.decide.controller import Controller
-from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alert_list import AlertCollector
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.model.current_time import Now
@@ -45,6 +40,7 @@ from dnslb.model.views.status import (
     StatusAlert,
     ZoneView,
 )
+from tests.daemon.alerting.log_harness import AlertLogHarness
 from tests.doubles.operations import ep, make_lb_view
 
 WWW, API = "www.example.org", "api.example.org"
@@ -54,34 +50,6 @@ def make_alert(
     severity: Severity, kind: str, subject: str = WWW, text: str = "it failed"
 ) -> StatusAlert:
     return StatusAlert(severity, kind, subject, 0.0, text, "fix it")
-
-
-class AlertLogHarness:
-    """An alert log whose JSON lines can be read back."""
-
-    def __init__(self, **status: Any) -> None:
-        controller = Controller()
-        controller.step(SettingsChanged(Settings()), Now(0, 0, 0))
-        assert controller.status is not None
-        self.status = replace(controller.status, **status)
-        self._stream = io.StringIO()
-        set_up_logging(as_json=True, stream=self._stream)
-        self.now_mono = 0.0
-        self.log = AlertLog(lambda: self.now_mono)
-
-    def publish(
-        self, *alerts: StatusAlert, after_s: float = 0.0, lease: Lease | None = None
-    ) -> list[dict[str, Any]]:
-        """Publish a status with these alerts, and return the new lines."""
-        self.now_mono += after_s
-        self.log.observe(replace(self.status, attention=alerts, lease=lease))
-        return self.take_lines()
-
-    def take_lines(self) -> list[dict[str, Any]]:
-        lines = self._stream.getvalue().splitlines()
-        self._stream.seek(0)
-        self._stream.truncate()
-        return [json.loads(line) for line in lines]
 
 
 def summarize_log_lines(lines: list[dict[str, Any]]) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from tests.daemon.alerting.test_log import AlertLogHarness
+from tests.daemon.alerting.log_harness import AlertLogHarness
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.interruptions import WWW, A, B, healthy_sim
 from tests.decide.overrides.harness import with_sites
