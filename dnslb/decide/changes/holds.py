@@ -187,11 +187,16 @@ def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
     """Return whether the name had records of ours, which may be restored without approval."""
     write_ahead = draft.inputs.decisions
     was_emptied = lb.policy.when_all_down == "none" and lb.name in write_ahead.emptied_names
-    return was_emptied or _owns_records(draft, lb)
+    return was_emptied or any((lb.name, rtype) in write_ahead.owned for rtype in lb.rtypes)
 
 
 def _owns_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
-    return any((lb.name, rtype) in draft.inputs.decisions.owned for rtype in lb.rtypes)
+    """Return whether a name has records of ours. The intent to create one is not enough."""
+    owned = draft.inputs.decisions.owned
+    keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
+    return any(
+        key in draft.zone.rrsets or not owned[key].is_being_created for key in keys if key in owned
+    )
 
 
 def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:

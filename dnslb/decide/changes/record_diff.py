@@ -53,8 +53,8 @@ def matches_our_write(rrset: RRset | None, owned_rrset: OwnedRRset | None) -> bo
 
 def is_created_by_another(rrset: RRset, owned_rrset: OwnedRRset) -> bool:
     """Return whether an RRset that dnslb is still trying to create has someone else's address."""
-    is_being_created = bool(owned_rrset.intended) and not owned_rrset.values
-    return is_being_created and bool(set(rrset.values).difference(*owned_rrset.possible_values))
+    foreign_values = set(rrset.values).difference(*owned_rrset.possible_values)
+    return owned_rrset.is_being_created and bool(foreign_values)
 
 
 def earlier_possible_values(

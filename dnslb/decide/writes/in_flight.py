@@ -175,6 +175,8 @@ class InFlightWriteTracker:
                 ttl = zone_rrset.ttl if zone_rrset else owned_rrset.ttl
                 values = zone_rrset.values if zone_rrset else ()
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
+            elif owned_rrset and zone_rrset and owned_rrset.is_being_created:
+                decisions.set_owned(key, replace(owned_rrset, values=zone_rrset.values))
             for approval_id, addresses in match.approvals_by_id.items():
                 self._consume_approval(approval_id, key, addresses)
             confirmed_writes.append(match)

@@ -112,6 +112,11 @@ class OwnedRRset:
         return self.values if self.intended is None else self.intended
 
     @property
+    def is_being_created(self) -> bool:
+        """Whether dnslb intends to create the RRset, and does not know that it has succeeded."""
+        return bool(self.intended) and not self.values
+
+    @property
     def possible_values(self) -> tuple[tuple[str, ...], ...]:
         """Every set of addresses that our own writes may have left in DNS."""
         intended_values = () if self.intended is None else (self.intended,)

@@ -40,3 +40,24 @@ def test_partly_applied_creation_is_completed() -> None:
     sim.publish(WWW, A)
     sim.wait(60)
     assert sim.dns(WWW) == (A, B)
+
+
+def test_creation_that_a_read_confirms_stays_ours_after_an_edit() -> None:
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
+    sim.lose_responses(True)
+    sim.holds_writes = True
+    sim.vote_all("up")
+    sim.wait(3)
+    sim.holds_writes, sim.holds_reads = False, True
+    sim.finish_writes()
+    assert sim.command("pause").ok
+    sim.vote_all({A: "down"})
+    sim.wait(5)
+    sim.holds_reads = False
+    while sim.pending_reads:
+        sim.finish_read()
+    sim.publish(WWW, A, B, FOREIGN)
+    sim.wait(700)
+    assert sim.command("resume").ok
+    sim.wait(60)
+    assert sim.dns(WWW) == (B,)

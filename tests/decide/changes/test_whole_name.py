@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
     DOMAIN,
@@ -90,3 +91,20 @@ def test_adopted_record_fails_over_beside_a_foreign_one():
     sim = declare_beside([IP_A, IP_B], (IP_A, IP_B), FOREIGN_IPV6)
     sim.vote_all({IP_A: "down"})
     assert records(sim) == (IP_B, *FOREIGN_IPV6)
+
+
+def test_record_that_appears_during_a_creation_holds_the_whole_name():
+    sim = ControllerSim(settings(name_tables=(make_name_table(),))).start()
+    sim.refuse_writes(Failure("unknown", "timed out"))
+    declaration = make_declaration(FRA_SOURCE, IP_A, IPV6)
+    sim.feed(EndpointsDiscovered(stored_declarations(WEB, declaration)))
+    sim.vote_all("up")
+    sim.wait(5)
+    assert sim.refused_write_count
+    sim.refuse_writes(None)
+    sim.publish(WEB, FOREIGN_IP)
+    sim.wait(60)
+    assert records(sim) == (FOREIGN_IP,)
+    assert sim.command("approve", *sim.held_ids()).ok
+    sim.wait(5)
+    assert records(sim) == (IP_A, IPV6)
