@@ -451,6 +451,10 @@ class IncidentLog:
         """Return whether a problem is firing with at least this severity."""
         return key in self._problems and self._problems[key].severity in (severity, "critical")
 
+    def _fires_elsewhere(self, group: _Group, key: Key, severity: Severity) -> bool:
+        """Return whether a problem that has left an incident is now firing in another one."""
+        return self._fires(key, severity) and self._group_by_key.get(key, group) is not group
+
     # -------------------------------------------------------------------------------- notifications
 
     def due_messages(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
@@ -486,9 +490,11 @@ class IncidentLog:
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
             alerts.append(stored_alert(incident))
-        # An alert that has left the incident, and fires again, opens another one.
-        returned_keys = self._problems.keys() - group.members.keys()
-        unsent = (alert for alert in group.inherited_unsent if alert[:2] not in returned_keys)
+        unsent = (
+            alert
+            for alert in group.inherited_unsent
+            if not self._fires_elsewhere(group, alert[:2], alert.severity)
+        )
         alerts += stored_unsent_alerts(incident, unsent, tuple(alerts))
         if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
             # The obstacle is the news, and a message lists only its first alerts.
@@ -504,8 +510,12 @@ class IncidentLog:
         by_end_time: dict[float, list[Problem]] = {}
         for key, (problem, seen_wall) in group.undelivered.items():
             is_firing = group.incident.problems and self._fires(key, problem.severity)
-            is_own = key in group.members and not problem.continues
-            if not is_firing or (is_own and not group.has_cause_of(self._problems[key])):
+            is_listed = (
+                is_firing
+                and key in group.members
+                and (problem.continues or group.has_cause_of(self._problems[key]))
+            )
+            if not (is_listed or self._fires_elsewhere(group, key, problem.severity)):
                 by_end_time.setdefault(seen_wall, []).append(problem)
         for seen_wall in sorted(by_end_time, reverse=True):
             for alert in shown_alerts(by_end_time[seen_wall]):

@@ -678,6 +678,25 @@ def test_delayed_page_leaves_a_returned_alert_to_its_new_incident(poller, is_res
     assert [*map(alert_keys, poller.notifications)] == [[ALL_DOWN_KEY], [SERVER_SILENT_KEY]]
 
 
+@pytest.mark.parametrize("severity", ["critical", "warning"])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_delayed_page_names_an_alert_that_returns_briefly(poller, is_restarted, severity) -> None:
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY, ZONE)
+    poller.wait(30)
+    poller.resolve(ZONE)
+    if is_restarted:
+        poller = IncidentPoller(poller.log.incidents)
+        poller.delivery_fails = True
+        poller.fire(ALL_DOWN_KEY)
+    poller.wait(2 * STARTUP_GRACE_S)
+    poller.fire(ZONE, severity=severity)
+    poller.wait(2)
+    poller.delivery_fails = False
+    poller.wait(1)
+    assert set(alert_keys(poller.notifications[0])) == {ALL_DOWN_KEY, ZONE}
+
+
 def test_next_leader_does_not_call_an_undelivered_held_withdrawal_an_outage() -> None:
     unsent = UnsentAlert("outage", "192.0.2.1", "critical", "www", is_only_held=True)
     problems = ((*ZONE, "critical"),)
