@@ -322,26 +322,26 @@ class IncidentTracker:
                     yield log, notification
 
     def record_delivery(self, log: IncidentLog, message: Notification, now: Now) -> None:
-        """Record a delivery from ``log``, which may be that of a term that has ended meanwhile."""
+        """Record a delivery from ``log``, which may be that of a term that has ended meanwhile.
+
+        It also counts for the other log's copy of the incident, if that has nothing to add.
+        """
         is_moved = log is not self.shared_log and message.incident.id not in self._handoff_ids
         if log is self.own or (is_moved and self.own.has_incident(message.incident.id)):
             self.own.record_delivery(message, now)
+            for covered in _covered_messages(message, self._cluster_incidents):
+                self._record_cluster_delivery(covered, now)
             # A replica may be replaced before the next update, and its own log with it.
             self._hand_over_to_cluster_log(now, can_send=True)
         else:
-            current_log = self.shared_log or IncidentLog(self.last_stored, now)
-            current_log.record_delivery(message, now)
-            self.last_stored = current_log.incidents
-            self._record_delivery_of_own_copy(message, now)
+            self._record_cluster_delivery(message, now)
+            for covered in _covered_messages(message, self.own.incidents):
+                self.own.record_delivery(covered, now)
 
-    def _record_delivery_of_own_copy(self, message: Notification, now: Now) -> None:
-        """Count a message of the cluster's log for the own copy of its incident, if it says all."""
-        sent = message.incident
-        for own in self.own.incidents:
-            is_covered = bool(own.problems) and set(own.problems).issubset(sent.problems)
-            is_covered &= sent.has_worsened or not own.has_worsened
-            if own.id == sent.id and own.unsent and is_covered:
-                self.own.record_delivery(replace(message, incident=own), now)
+    def _record_cluster_delivery(self, message: Notification, now: Now) -> None:
+        current_log = self.shared_log or IncidentLog(self.last_stored, now)
+        current_log.record_delivery(message, now)
+        self.last_stored = current_log.incidents
 
     def orphaned_incidents(self) -> list[Incident]:
         """Return the notified incidents that no other instance would resolve for this one.
@@ -389,3 +389,15 @@ class IncidentTracker:
 
 def _critical_keys(incidents: Iterable[Incident]) -> set[Key]:
     return {p[:2] for incident in incidents for p in incident.problems if p[2] == "critical"}
+
+
+def _covered_messages(sent: Notification, copies: Iterable[Incident]) -> Iterator[Notification]:
+    """Yield the undelivered message of an incident's other copy, if ``sent`` has said it all."""
+    incident = sent.incident
+    named = {(alert.kind, alert.shown_subject) for alert in incident.unsent_alerts}
+    for copy in copies:
+        if copy.id == incident.id and copy.unsent and copy.problems:
+            is_covered = set(copy.problems).issubset(incident.problems)
+            is_covered &= named.issuperset((a.kind, a.shown_subject) for a in copy.unsent_alerts)
+            if is_covered and (incident.has_worsened or not copy.has_worsened):
+                yield replace(sent, incident=copy)

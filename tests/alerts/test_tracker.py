@@ -11,7 +11,7 @@ from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
-from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import StatusAlert
 
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
@@ -318,8 +318,14 @@ def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, 
     assert len({incident_id for _, incident_id in member.messages[1:]}) == page_count
 
 
-@pytest.mark.parametrize(("stored_name", "message_count"), [("www", 1), ("api", 2)])
-def test_new_leader_sends_an_undelivered_page_of_both_logs_once(stored_name, message_count):
+@pytest.mark.parametrize("is_own_first", [False, True])
+@pytest.mark.parametrize(
+    ("stored_name", "ended_names", "message_count"),
+    [("www", (), 1), ("api", (), 2), ("www", ("api",), 2)],
+)
+def test_new_leader_sends_an_undelivered_page_of_both_logs_once(
+    stored_name, ended_names, message_count, is_own_first
+):
     def stand_in(name):
         key = (Kind.FAILOVER_BLOCKED, name)
         problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key)}
@@ -331,12 +337,16 @@ def test_new_leader_sends_an_undelivered_page_of_both_logs_once(stored_name, mes
         return tracker, problems
 
     tracker, problems = stand_in("www")
-    tracker.set_stored_incidents(stand_in(stored_name)[0].own.incidents)
+    (stored,) = stand_in(stored_name)[0].own.incidents
+    ended = tuple(UnsentAlert("all-down", name, "critical", name) for name in ended_names)
+    tracker.set_stored_incidents((replace(stored, unsent_alerts=stored.unsent_alerts + ended),))
     sent_ids = []
     for second in range(15, 20):
         now = START.advanced_by(second)
         tracker.update(problems, now, is_leader=True, can_send=True)
-        for log, message in list(tracker.due(now, None))[:1]:
+        due = list(tracker.due(now, None))
+        for log, message in due[-1:] if is_own_first else due[:1]:
             tracker.record_delivery(log, message, now)
             sent_ids.append(message.incident.id)
-    assert sent_ids == [sent_ids[0]] * message_count
+    # The cluster's copy names its ended alerts too, so it leaves nothing for the own copy to say.
+    assert sent_ids == [sent_ids[0]] * (1 if ended_names and not is_own_first else message_count)
