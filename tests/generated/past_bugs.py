@@ -889,4 +889,23 @@ REGRESSION_SCENARIOS = {
         ),
         agents=2,
     ),
+    "an undelivered page is sent from both incident logs": Scenario(
+        9414286,
+        (
+            Name("n0", (1, 2), check="http", ttl=60, down_after=5),
+            Name("n1", (1, 3), check="http", ttl=60, down_after=5),
+        ),
+        (
+            Step("start", wait=25),
+            Step("disturb", 1, "n0.example.org", "pause", 1.2, period=5.5),
+            *(DENY_STEP, fail(1), Step("repair"), Step("recover", 1, wait=12)),
+            Step("receiver", how="error", wait=0),
+            Step("override", 2, "n0.example.org", "drain"),
+            fail(1),
+            Step("clear", 2, "n0.example.org", "drain"),
+            Step("receiver", wait=0),
+        ),
+        members=3,
+        anchors=True,
+    ),
 }
