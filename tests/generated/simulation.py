@@ -6,6 +6,7 @@ its own.
 
 from __future__ import annotations
 
+import itertools
 import logging
 import os
 import random
@@ -13,7 +14,7 @@ import shutil
 import socket
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -265,6 +266,25 @@ class Simulation(trio.abc.HostnameResolver):
 
 
 @contextmanager
+def _scenario_directory(seed: int) -> Iterator[Path]:
+    """Create a temporary directory that has the same name in every run, unless that is in use.
+
+    Paths are part of the names of sources, whose hashes decide the order of some events.
+    """
+    # SQLite syncs every commit, which is fast only in memory.
+    parent = Path("/dev/shm" if os.access("/dev/shm", os.W_OK) else tempfile.gettempdir())
+    for number in itertools.count():
+        directory = parent / f"dnslb-{seed}-{number}"
+        with suppress(FileExistsError):
+            directory.mkdir(mode=0o700)
+            break
+    try:
+        yield directory
+    finally:
+        shutil.rmtree(directory)
+
+
+@contextmanager
 def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
     rng = random.Random(simulation.scenario.seed)
@@ -365,11 +385,8 @@ def run_scenario(scenario: Scenario, log: Log | None = None) -> None:
     handler, logger = _LogHandler(log and timed_log, truth), logging.getLogger("dnslb")
     logger.handlers, logger.propagate = [handler], False
     logger.setLevel(logging.INFO if log else logging.WARNING)
-    # SQLite syncs every commit, which is fast only in memory.
-    with tempfile.TemporaryDirectory(
-        dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
-    ) as name:
-        simulation = Simulation(truth, Path(name))
+    with _scenario_directory(truth.scenario.seed) as directory:
+        simulation = Simulation(truth, directory)
         with patched_io(simulation, clock):
             violation = trio.run(main, simulation, clock=clock)
     if handler.internal_error:
