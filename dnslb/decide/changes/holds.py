@@ -191,12 +191,16 @@ def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
 
 
 def _owns_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
-    """Return whether a name has records of ours. The intent to create one is not enough."""
-    owned = draft.inputs.decisions.owned
-    keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
-    return any(
-        key in draft.zone.rrsets or not owned[key].is_being_created for key in keys if key in owned
-    )
+    """Return whether a name has records of ours. The intent to create one is not enough.
+
+    An old TTL or attributes of an absent RRset show that dnslb has emptied it, and is restoring it.
+    """
+    for key in (RRsetKey(lb.name, rtype) for rtype in lb.rtypes):
+        if (owned := draft.inputs.decisions.owned.get(key)) is not None:
+            has_existed = key in draft.zone.rrsets or owned.old_ttl or owned.attributes
+            if has_existed or not owned.is_being_created:
+                return True
+    return False
 
 
 def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
@@ -108,3 +109,24 @@ def test_record_that_appears_during_a_creation_holds_the_whole_name():
     assert sim.command("approve", *sim.held_ids()).ok
     sim.wait(5)
     assert records(sim) == (IP_A, IPV6)
+
+
+def test_failed_write_does_not_hold_the_restoration_of_an_emptied_record():
+    table = make_name_table(policy=Policy(returns_at_once=True, when_all_down="none"))
+    sim = ControllerSim(settings(name_tables=(table,)))
+    sim.publish(WEB, IP_A, ttl=3600)
+    sim.publish(WEB, FOREIGN_IPV6[0], rtype="AAAA")
+    sim.start()
+    sim.feed(EndpointsDiscovered(stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A))))
+    sim.vote_all("up")
+    sim.wait(10)
+    sim.vote_all("down")
+    sim.wait(30)
+    assert sim.dns(WEB) == ()
+    sim.refuse_writes(Failure("temporary", "503"))
+    sim.vote_all("up")
+    sim.wait(3)
+    assert sim.refused_write_count
+    sim.refuse_writes(None)
+    sim.wait(60)
+    assert sim.dns(WEB) == (IP_A,)
