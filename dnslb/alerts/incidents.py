@@ -452,8 +452,10 @@ class IncidentLog:
         return key in self._problems and self._problems[key].severity in (severity, "critical")
 
     def _fires_elsewhere(self, group: _Group, key: Key, severity: Severity) -> bool:
-        """Return whether a problem that has left an incident is now firing in another one."""
-        return self._fires(key, severity) and self._group_by_key.get(key, group) is not group
+        """Return whether a problem that has left an incident is in another one, no less severe."""
+        other = self._group_by_key.get(key, group)
+        is_elsewhere = other is not group and other.members[key] in (severity, "critical")
+        return is_elsewhere and self._fires(key, severity)
 
     # -------------------------------------------------------------------------------- notifications
 

@@ -697,6 +697,21 @@ def test_delayed_page_names_an_alert_that_returns_briefly(poller, is_restarted, 
     assert set(alert_keys(poller.notifications[0])) == {ALL_DOWN_KEY, ZONE}
 
 
+def test_delayed_page_does_not_leave_a_critical_alert_to_a_warning(poller) -> None:
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY, ZONE)
+    poller.wait(30)
+    poller.resolve(ZONE)
+    poller.wait(130)
+    poller.fire(ZONE, severity="warning")
+    poller.wait(70)
+    poller.fire(ZONE)
+    poller.wait(2)
+    poller.delivery_fails = False
+    poller.wait(1)
+    assert set(alert_keys(poller.notifications[0])) == {ALL_DOWN_KEY, ZONE}
+
+
 def test_next_leader_does_not_call_an_undelivered_held_withdrawal_an_outage() -> None:
     unsent = UnsentAlert("outage", "192.0.2.1", "critical", "www", is_only_held=True)
     problems = ((*ZONE, "critical"),)
