@@ -180,9 +180,10 @@ class NameOracle:
             *(entry.value for entry in release.copy.balancer.listed_entries),
         }
         # An address that the name no longer lists stays while its withdrawal is held.
+        former_values = {entry.value for entry in release.copy.balancer.entries_by_server.values()}
         if (
             (new_values & own_values or (release.may_be_emptied and not self._truth.is_paused))
-            and new_values - old_values <= own_values
+            and new_values <= own_values | (old_values & former_values)
             and self._truth.now() <= release.may_change_until
         ):
             self.on_write(release.copy, old_values, new_values)
