@@ -49,6 +49,8 @@ class ReleasedName:
     """Until when dnslb may act on a source that it has not read again yet."""
     may_be_emptied: bool = False
     """Whether one of several may have no healthy address, so that ``when-all-down`` empties it."""
+    unloaded_values: set[str] | None = None
+    """What dnslb wrote to a zone file while it had the name, if the server has yet to load it."""
 
 
 def _may_drop_most_addresses(balancer: Balancer, published_values: set[str]) -> bool:
@@ -160,6 +162,9 @@ class NameOracle:
         """Note removals and lost leases. Only a write can break a rule before the end."""
         self._oracle.obstacle_tracker.record_read_removals(self._oracle.expectations.ready_from)
         now = self._truth.now()
+        for (fqdn, provider), release in self.released_names.items():
+            if now <= release.may_change_until:
+                release.unloaded_values = self._truth.unloaded_values.get((provider, fqdn))
         pending = self._confirmed_at_by_copy
         self._confirmed_at_by_copy = {copy: at for copy, at in pending.items() if at >= now}
         interruptions = self._oracle.expectations.ready_from, self._oracle.lease_lapsed_until
@@ -175,6 +180,12 @@ class NameOracle:
             self._truth.scenario.delete_after,
         )
         _refuse_rival_address(release.copy, new_values)
+        # Row: "the provider fails". A reload that finally works is not a new write.
+        if release.unloaded_values is not None:
+            self.on_write(release.copy, old_values, release.unloaded_values)
+            old_values, release.unloaded_values = release.unloaded_values, None
+            if old_values == new_values:
+                return
         own_values = {
             FALLBACK_ADDRESS,
             *(entry.value for entry in release.copy.balancer.listed_entries),
