@@ -168,15 +168,12 @@ class InFlightWriteTracker:
             match = next((write for write in tries if write.change.is_applied_in(zone_rrset)), None)
             if match is None:
                 continue
-            new_rrset = match.change.after
-            if owned_rrset and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
-                decisions.set_owned(key, owned_after_write(zone.name, zone_rrset, new_rrset.ttl))
-            elif owned_rrset is not None and not matches_our_write(zone_rrset, owned_rrset):
-                ttl = zone_rrset.ttl if zone_rrset else owned_rrset.ttl
-                values = zone_rrset.values if zone_rrset else ()
-                decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
-            elif owned_rrset and zone_rrset and owned_rrset.is_being_created:
-                decisions.set_owned(key, replace(owned_rrset, values=zone_rrset.values))
+            if owned_rrset is not None:
+                confirmed = _owned_after_read(
+                    zone.name, owned_rrset, zone_rrset, match.change.after
+                )
+                if confirmed is not owned_rrset:
+                    decisions.set_owned(key, confirmed)
             for approval_id, addresses in match.approvals_by_id.items():
                 self._consume_approval(approval_id, key, addresses)
             confirmed_writes.append(match)
@@ -185,3 +182,14 @@ class InFlightWriteTracker:
             self._propagation.start_verifying(zone, plan_id_by_key, now)
             proxied_rrsets = proxied_among(zone, plan_id_by_key, now)
             self._listener.on_confirmed_by_read(zone.name, confirmed_writes, proxied_rrsets, now)
+
+
+def _owned_after_read(
+    zone: str, owned: OwnedRRset, found: RRset | None, written: RRset | None
+) -> OwnedRRset:
+    """Return the ownership record once a read has ``found`` that a write was applied."""
+    if found and written and found.ttl != written.ttl:
+        return owned_after_write(zone, found, written.ttl)
+    if not matches_our_write(found, owned):
+        return OwnedRRset(zone, found.ttl if found else owned.ttl, found.values if found else ())
+    return replace(owned, values=found.values) if found and owned.is_being_created else owned
