@@ -3,15 +3,16 @@
 
 import itertools
 import random
+from types import SimpleNamespace
 
 import pytest
 import trio
 import trio.testing
 
-from dnslb.decide.events_and_actions import MarkerClaimEnded, ZoneRead
+from dnslb.decide.events_and_actions import MarkerClaimEnded, WriteEnded, ZoneRead
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
-from dnslb.model.dns.records import Failure, ReadOutcome
+from dnslb.model.dns.records import Failure, ReadOutcome, WriteOutcome, WriteReceipt
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
 from tests.daemon.sample_data import lease
 from tests.sim.handover import (
@@ -240,6 +241,30 @@ def test_cancelled_writes_move_the_leadership_only_if_they_hung(lapse_after_s, e
     sim = HandoverSim(hanging_writes_behaviour("m1"), lease_lapses_after_s=lapse_after_s)
     assert successors(simulate(sim, 60)) == expected
     assert all(entry.endswith("before the lease lapsed") for entry in sim.log_entries)
+
+
+@pytest.mark.parametrize(
+    ("usual_s", "failed_s", "expected"),
+    [(None, 3.0, []), (3.0, 4.0, []), (None, 4.0, ["m2"]), (0.1, 3.0, ["m2"]), (30.0, 5.0, ["m2"])],
+)
+def test_failed_writes_move_the_leadership_only_if_they_were_slow(usual_s, failed_s, expected):
+    """The outcome of a command that fails is unknown, even if the provider has refused it."""
+    sim = HandoverSim()
+
+    def end_write(result, took_s):
+        outcome = WriteOutcome(SimpleNamespace(zone="example.org"), result, took_s)
+        sim.members_by_name["m1"].handover.observe(WriteEnded(outcome))
+
+    async def fail_writes():
+        await trio.sleep(FAULT_AT + 5)
+        sim.members_by_name["m1"].handover._write_s.clear()
+        if usual_s is not None:
+            end_write(WriteReceipt(), usual_s)
+        for _ in range(2):
+            end_write(Failure("unknown", "exited with 1"), failed_s)
+            await trio.sleep(10)
+
+    assert successors(simulate(sim, 60, background_task=fail_writes)) == expected
 
 
 def test_one_hanging_write_does_not_move_the_leadership():

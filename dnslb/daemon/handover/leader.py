@@ -45,6 +45,8 @@ PROBE_INTERVAL_S = 2.0
 """The shortest time between a response of a provider and the next probe."""
 HANG_S = 2.0
 """A write counts as hung once it has taken this long and twice as long as the previous one."""
+SLOW_FAILURE_S = 5.0
+"""A write that fails after this long may have timed out, however long the previous one took."""
 OUTAGE_MEMORY_S = 20.0
 """How long a provider's outage still counts towards a handover after the lease was lost."""
 FAST_ROUNDS = 6
@@ -131,10 +133,14 @@ class HandoverManager:
                 result = outcome.result
                 may_hang = False
             case WriteEnded(outcome):
-                # Some refusals also have an unknown outcome, but they arrive at once.
+                # Some refusals also have an unknown outcome, but they take no longer than usual.
                 zone = outcome.plan.zone
                 result = outcome.result
-                may_hang = outcome.took_s >= HANG_S
+                may_hang = outcome.took_s >= SLOW_FAILURE_S or self._is_hung(
+                    self._context.settings().provider_of(zone).name,
+                    outcome.took_s,
+                    default_write_s=HANG_S,
+                )
             case MarkerClaimEnded():
                 zone = event.zone
                 result = event.failure
