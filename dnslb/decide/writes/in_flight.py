@@ -21,7 +21,7 @@ from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite, ZoneState
 from dnslb.errors import PlanRefused
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Failure, Plan, RRset, RRsetKey, WriteReceipt
 from dnslb.model.election.lease import Lease
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
