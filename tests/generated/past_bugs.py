@@ -908,4 +908,16 @@ REGRESSION_SCENARIOS = {
         members=3,
         anchors=True,
     ),
+    "a majority against an unpublished address restarts the unknown health": Scenario(
+        9416640,
+        www_names(1, 3, source="file"),
+        (
+            Step("start", wait=8),
+            fail(1),
+            Step("disturb", 3, WWW, "check", 0.2, period=2.6),
+            Step("fail", 3, how="timeout"),
+        ),
+        ipv6=(1,),
+        agents=2,
+    ),
 }

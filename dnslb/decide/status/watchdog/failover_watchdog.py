@@ -83,6 +83,7 @@ class _ConditionTimers:
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
     is_unknown_backdated: bool = False
+    is_unknown_late: bool = False
     is_all_down_late: bool = False
     """Whether every published address has been down for too long."""
     all_down_deadline: WithdrawalDeadline | None = None
@@ -310,7 +311,12 @@ class FailoverWatchdog:
         health = timers.health
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
-        timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
+        is_unknown = is_unknown and not health.known
+        if is_unknown:
+            timers.unknown = _start(timers.unknown, start)
+        elif _shows_what_clients_get(health, dns_addrs):
+            timers.unknown = None
+            timers.is_unknown_late = False
         if timers.unknown is not None:
             self._continue_stored_unknown(context.balancers[lb.name], timers, context.now)
         last_health = self._last_known_health(lb, votes, timers)
@@ -320,9 +326,10 @@ class FailoverWatchdog:
             is_confirmed = is_confirmed and not self._may_be_removed(finding)
             is_known = set(finding.addresses).issubset(health.failing_ips)
             return [finding._replace(is_confirmed=is_confirmed, is_health_known=is_known)]
-        if timers.unknown is not None and self._has_passed(
-            timers.unknown + _unknown_limit_s(lb), context.now.mono
-        ):
+        if timers.unknown is not None and is_unknown:
+            alert_mono = timers.unknown + _unknown_limit_s(lb)
+            timers.is_unknown_late = self._has_passed(alert_mono, context.now.mono)
+        if timers.is_unknown_late:
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
         return []
 
@@ -698,6 +705,12 @@ def _end_of_up_after(balancer: Balancer, address: str, now_mono: float) -> float
     if damper.state != "up":
         return -math.inf
     return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, now_mono) or 0.0)
+
+
+def _shows_what_clients_get(health: CastHealth, dns_addrs: Collection[str]) -> bool:
+    """Return False if only addresses outside DNS are known, and all of those have failed."""
+    has_known = health.up_ips or any(address in dns_addrs for address in health.failing_ips)
+    return bool(has_known) or not any(address in dns_addrs for address in health.unknown_ips)
 
 
 def _unknown_limit_s(lb: LoadBalancer) -> float:

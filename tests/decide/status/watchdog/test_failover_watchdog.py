@@ -214,6 +214,22 @@ def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limi
     assert failover_blocked_alerts(sim) == []
 
 
+def test_majority_against_a_withdrawn_address_does_not_end_unknown_health():
+    sim = healthy_sim()
+    sim.vote_all({B: "down"})
+    sim.wait(10)
+    assert sim.dns(WWW) == (A,)
+    for period in range(9):
+        for vote, seconds in (("unknown", 9), ("down", 1)):
+            sim.vote_all({A: "unknown", B: vote})
+            sim.wait(seconds)
+            if period != 5:
+                assert len(failover_blocked_alerts(sim)) == (period > 5)
+    sim.vote_all({A: "up", B: "down"})
+    sim.wait(1)
+    assert failover_blocked_alerts(sim) == []
+
+
 @pytest.mark.parametrize("obstacle", ["zone", "guard", "agents", "store"])
 def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle):
     guard_settings = GuardSettings(0.0 if obstacle == "guard" else 0.5, total_from=1)
