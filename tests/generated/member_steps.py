@@ -136,6 +136,8 @@ class MemberSteps:
             oracle.on_leader_change(is_released=how == "term" and not has_faults)
             oracle.leader_replaced_at = oracle.expectations.ready_from
         if how == "term" and not truth.scenario.lease_s:
+            # "Ranking of successors": one that has handed over ranks below the outdated one.
+            self._awaits_election = is_leader and self.may_hand_over and bool(truth.outdated_member)
             return
         if how == "isolate" or (is_leader and how == "kill"):
             oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.NO_LEADER)

@@ -636,6 +636,15 @@ class Oracle:
             return True
         return False
 
+    def _awaits_refused_replacement(self, copy: ProviderCopy, value: str) -> bool:
+        """Row: "a removed address waits for its replacement", whose write was refused once."""
+        entries, served_values = copy.balancer.listed_entries, self.served_values(copy)[0]
+        refused_at = self.obstacle_tracker.exemptions_by_copy[copy].refused_once_at
+        return all(entry.value != value for entry in entries) and any(
+            entry.value not in served_values and LONG_AGO < entry.listing_changed_at <= refused_at
+            for entry in entries
+        )
+
     def _change_deadline(self, copy: ProviderCopy, rule: str, value: str, due_from: float) -> float:
         """Return when an address must have been added or withdrawn."""
         name, history, exemptions = (
@@ -671,6 +680,8 @@ class Oracle:
                 if entry.value == value
             ):
                 start_times.append(exemptions.refused_once_at + REFUSED_ADDITION_BACKOFF_S)
+        elif not is_urgent and self._awaits_refused_replacement(copy, value):
+            start_times.append(exemptions.refused_once_at + REFUSED_ADDITION_BACKOFF_S)
         handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
         if rule == "missing":

@@ -280,7 +280,15 @@ class PageOracle:
         entries = balancer.listed_entries
         servers = (self._ground_truth.servers[e.server] for e in entries if not e.override_kind)
         failed_at = max((s.changed_at for s in servers if s.state != "up"), default=LONG_AGO)
-        yield from (("override", e.value) for e in entries if e.override_changed_at >= failed_at)
+        for entry in entries:
+            # Rule 1 makes only the drain of "a last healthy address" a cause of its own.
+            server = self._ground_truth.servers[entry.server]
+            had_failed = (
+                server.state != "up"
+                and server.changed_at < entry.override_changed_at - PAGE_DEADLINE_S
+            )
+            if entry.override_changed_at >= failed_at and not had_failed:
+                yield "override", entry.value
 
     # ------------------------------------------------------------------------------------ judging
 
