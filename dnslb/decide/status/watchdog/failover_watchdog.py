@@ -310,8 +310,8 @@ class FailoverWatchdog:
         """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
         health = timers.health
         # A name without any endpoint is unknown too, if it has addresses in DNS.
-        is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
-        is_unknown = is_unknown and not health.known
+        has_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
+        is_unknown = bool(has_unknown) and not health.known
         if is_unknown:
             timers.unknown = _start(timers.unknown, start)
         elif _shows_what_clients_get(health, dns_addrs):
