@@ -660,17 +660,22 @@ def test_next_leader_names_the_rarest_undelivered_cause_first(poller: IncidentPo
     assert SERVER_SILENT_KEY in alert_keys(new_poller.notifications[0])[:2]
 
 
-@pytest.mark.parametrize("is_restarted", [False, True])
-def test_delayed_page_leaves_a_returned_alert_to_its_new_incident(poller, is_restarted) -> None:
+def after_leaving_an_undelivered_outage(poller, key, is_restarted) -> IncidentPoller:
     poller.delivery_fails = True
-    poller.fire(ALL_DOWN_KEY, SERVER_SILENT_KEY)
+    poller.fire(ALL_DOWN_KEY, key)
     poller.wait(30)
-    poller.resolve(SERVER_SILENT_KEY)
+    poller.resolve(key)
     if is_restarted:
         poller = IncidentPoller(poller.log.incidents)
         poller.delivery_fails = True
         poller.fire(ALL_DOWN_KEY)
     poller.wait(2 * STARTUP_GRACE_S)
+    return poller
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_delayed_page_leaves_a_returned_alert_to_its_new_incident(poller, is_restarted) -> None:
+    poller = after_leaving_an_undelivered_outage(poller, SERVER_SILENT_KEY, is_restarted)
     poller.fire(SERVER_SILENT_KEY)
     poller.wait(30)
     poller.delivery_fails = False
@@ -681,15 +686,7 @@ def test_delayed_page_leaves_a_returned_alert_to_its_new_incident(poller, is_res
 @pytest.mark.parametrize("severity", ["critical", "warning"])
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_delayed_page_names_an_alert_that_returns_briefly(poller, is_restarted, severity) -> None:
-    poller.delivery_fails = True
-    poller.fire(ALL_DOWN_KEY, ZONE)
-    poller.wait(30)
-    poller.resolve(ZONE)
-    if is_restarted:
-        poller = IncidentPoller(poller.log.incidents)
-        poller.delivery_fails = True
-        poller.fire(ALL_DOWN_KEY)
-    poller.wait(2 * STARTUP_GRACE_S)
+    poller = after_leaving_an_undelivered_outage(poller, ZONE, is_restarted)
     poller.fire(ZONE, severity=severity)
     poller.wait(2)
     poller.delivery_fails = False
