@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from dnslb.model.balancers.discovered_names import SourceGaps
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
@@ -130,6 +130,8 @@ class MarkerClaimEnded:
     """Why the zone's ownership marker could not be claimed; None on success."""
     names: tuple[str, ...] = ()
     """The DNS names that the zone's ownership marker listed before this instance claimed it."""
+    took_s: float = field(default=0.0, compare=False)
+    """How long a claim took to fail. The controller does not use it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -221,11 +221,14 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interv
     assert successors(simulate(sim, 60, background_task=fail_reads)) == expected
 
 
-@pytest.mark.parametrize(("is_cancelled", "expected"), [(True, []), (False, ["m2"])])
-def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(is_cancelled, expected):
+@pytest.mark.parametrize(
+    ("is_cancelled", "took_s", "expected"),
+    [(True, 10.0, []), (False, 0.1, []), (False, 10.0, ["m2"])],
+)
+def test_failed_claims_move_the_leadership_only_if_they_hung(is_cancelled, took_s, expected):
     sim = HandoverSim()
     failure = Failure("unknown", "interrupted", is_cancelled=is_cancelled)
-    event = MarkerClaimEnded("example.org", lease().token, failure)
+    event = MarkerClaimEnded("example.org", lease().token, failure, took_s=took_s)
 
     async def fail_claims():
         await trio.sleep(FAULT_AT + 5)

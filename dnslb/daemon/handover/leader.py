@@ -131,31 +131,29 @@ class HandoverManager:
             case ZoneRead(outcome):
                 zone = outcome.zone
                 result = outcome.result
-                may_hang = False
+                took_s = 0.0
             case WriteEnded(outcome):
-                # Some refusals also have an unknown outcome, but they take no longer than usual.
                 zone = outcome.plan.zone
                 result = outcome.result
-                may_hang = outcome.took_s >= SLOW_FAILURE_S or self._is_hung(
-                    self._context.settings().provider_of(zone).name,
-                    outcome.took_s,
-                    default_write_s=HANG_S,
-                )
+                took_s = outcome.took_s
             case MarkerClaimEnded():
                 zone = event.zone
                 result = event.failure
-                may_hang = True
+                took_s = event.took_s
             case _:
                 return
         provider = self._context.settings().provider_of(zone).name
+        # Before the first successful write, the provider may just be slow.
+        is_hung = self._is_hung(provider, took_s, default_write_s=HANG_S)
         if isinstance(result, Failure) and result.is_cancelled:
-            # If the lease lapses often, a write that hangs never reaches its timeout.
-            took_s = event.outcome.took_s if isinstance(event, WriteEnded) else 0.0
-            # Before the first successful write, the provider may just be slow.
-            if not self._is_hung(provider, took_s, default_write_s=HANG_S):
+            # If the lease lapses often, a write that hangs never reaches its timeout. A claim may
+            # only have waited for a rate limit.
+            if not (is_hung and isinstance(event, WriteEnded)):
                 return
             result = replace(result, sentence="no response to a write before the lease lapsed")
         is_write = not isinstance(event, ZoneRead)
+        # Some refusals also have an unknown outcome, but they take no longer than usual.
+        may_hang = is_hung or took_s >= SLOW_FAILURE_S
         if not isinstance(result, Failure) or result.kind == "refused":
             self._unanswered_calls.end_streak(provider, only_reads=not is_write)
         elif result.silent_server or (may_hang and result.kind == "unknown"):

@@ -476,14 +476,16 @@ class ZoneWorker:
         lease = context.gate.lease
         takeover = Takeover(runs=None if lease is None else lease.runs, names=self._marker_names)
         scope = context.gate.write_scope(token, context.timeout_with_queueing_s(CLAIM_TIMEOUT_S))
+        start_mono = context.clock.now().mono
         try:
             with scope:
                 marker_names = await context.fence.take(zone, token, takeover)
                 return MarkerClaimEnded(zone, token, names=marker_names)
+            failure = scope.interruption("claiming the ownership marker", context.jitter())
         except ProviderError as error:
-            return MarkerClaimEnded(zone, token, context.failure(error))
-        failure = scope.interruption("claiming the ownership marker", context.jitter())
-        return MarkerClaimEnded(zone, token, failure)
+            failure = context.failure(error)
+        took_s = context.clock.now().mono - start_mono
+        return MarkerClaimEnded(zone, token, failure, took_s=took_s)
 
     async def _read_marker(self) -> MarkerRead:
         context = self._context

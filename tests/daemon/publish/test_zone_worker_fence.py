@@ -117,6 +117,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
         (event,) = harness.events
         assert isinstance(event, MarkerClaimEnded)
         assert event.failure.is_cancelled
+        assert event.took_s == pytest.approx(1)
         assert event.failure.kind == "unknown"
         assert "lease" in event.failure.sentence
         assert (harness.fence.taken_tokens, harness.gate.in_flight_count) == ([], 0)
