@@ -83,7 +83,6 @@ class _ConditionTimers:
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
     is_unknown_backdated: bool = False
-    is_unknown_late: bool = False
     is_all_down_late: bool = False
     """Whether every published address has been down for too long."""
     all_down_deadline: WithdrawalDeadline | None = None
@@ -309,16 +308,12 @@ class FailoverWatchdog:
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
         health = timers.health
-        # A name without any endpoint is unknown too, if it has addresses in DNS.
-        has_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
-        is_unknown = bool(has_unknown) and not health.known
+        is_unknown = _is_unknown(lb, health, dns_addrs)
+        timers.unknown = _start(timers.unknown, start) if is_unknown else None
         if is_unknown:
-            timers.unknown = _start(timers.unknown, start)
-        elif _shows_what_clients_get(health, dns_addrs):
-            timers.unknown = None
-            timers.is_unknown_late = False
-        if timers.unknown is not None:
-            self._continue_stored_unknown(context.balancers[lb.name], timers, context.now)
+            self._continue_stored_unknown(
+                context.balancers[lb.name], dns_addrs, timers, context.now
+            )
         last_health = self._last_known_health(lb, votes, timers)
         self._update_deadlines(lb, last_health, dns_addrs, timers, start, context)
         if finding := self._check_failures(lb, last_health, dns_addrs, timers, start, context):
@@ -326,10 +321,8 @@ class FailoverWatchdog:
             is_confirmed = is_confirmed and not self._may_be_removed(finding)
             is_known = set(finding.addresses).issubset(health.failing_ips)
             return [finding._replace(is_confirmed=is_confirmed, is_health_known=is_known)]
-        if timers.unknown is not None and is_unknown:
-            alert_mono = timers.unknown + _unknown_limit_s(lb)
-            timers.is_unknown_late = self._has_passed(alert_mono, context.now.mono)
-        if timers.is_unknown_late:
+        since = timers.unknown
+        if since is not None and self._has_passed(since + _unknown_limit_s(lb), context.now.mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
         return []
 
@@ -344,7 +337,7 @@ class FailoverWatchdog:
         return any(address in removed_addrs for address in finding.addresses)
 
     def _continue_stored_unknown(
-        self, balancer: Balancer, timers: _ConditionTimers, now: Now
+        self, balancer: Balancer, dns_addrs: Collection[str], timers: _ConditionTimers, now: Now
     ) -> None:
         """Backdate a name's unknown health by what is stored, unless it has been known since."""
         lb = balancer.lb
@@ -352,7 +345,11 @@ class FailoverWatchdog:
         if row is None or row.is_expired(now) or timers.is_unknown_backdated:
             return
         timers.is_unknown_backdated = True
-        was_known = any(row.began_before(d.known_mono, now) for d in balancer.dampers.values())
+        was_known = any(
+            row.began_before(damper.known_mono, now)
+            for address, damper in balancer.dampers.items()
+            if address in dns_addrs or address not in self._failures.of(lb.name)
+        )
         if timers.unknown is not None and not was_known:
             earliest_mono = timers.unknown + FIRST_CHECKS_S - _unknown_limit_s(lb)
             timers.unknown = min(timers.unknown, max(row.start_mono(now), earliest_mono))
@@ -707,10 +704,13 @@ def _end_of_up_after(balancer: Balancer, address: str, now_mono: float) -> float
     return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, now_mono) or 0.0)
 
 
-def _shows_what_clients_get(health: CastHealth, dns_addrs: Collection[str]) -> bool:
-    """Return False if only addresses outside DNS are known, and all of those have failed."""
+def _is_unknown(lb: LoadBalancer, health: CastHealth, dns_addrs: Collection[str]) -> bool:
+    """Return whether a name's health is unknown. A failed address outside DNS tells nothing."""
+    if not health.known:
+        # A name without any endpoint is unknown too, if it has addresses in DNS.
+        return bool(health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs)))
     has_known = health.up_ips or any(address in dns_addrs for address in health.failing_ips)
-    return bool(has_known) or not any(address in dns_addrs for address in health.unknown_ips)
+    return not has_known and any(address in dns_addrs for address in health.unknown_ips)
 
 
 def _unknown_limit_s(lb: LoadBalancer) -> float:

@@ -214,13 +214,14 @@ def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limi
     assert failover_blocked_alerts(sim) == []
 
 
-def test_majority_against_a_withdrawn_address_does_not_end_unknown_health():
+@pytest.mark.parametrize("first_vote", ["unknown", "down"])
+def test_majority_against_a_withdrawn_address_does_not_end_unknown_health(first_vote):
     sim = healthy_sim()
     sim.vote_all({B: "down"})
     sim.wait(10)
     assert sim.dns(WWW) == (A,)
     for period in range(9):
-        for vote, seconds in (("unknown", 9), ("down", 1)):
+        for vote, seconds in ((first_vote, 9), ("down", 1)):
             sim.vote_all({A: "unknown", B: vote})
             sim.wait(seconds)
             if period != 5:

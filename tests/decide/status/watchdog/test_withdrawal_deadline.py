@@ -350,3 +350,17 @@ def test_unknown_health_is_timed_without_the_lease():
     sim.wait(50)
     sim.feed(LeaseChanged(replace(sim.make_lease(term=2), clean_start=False)))
     assert "would go unnoticed" in assert_fires_after(sim, 10)
+
+
+def test_restart_continues_unknown_health_beside_a_withdrawn_address():
+    old = leader_sim()
+    old.holds_writes = False
+    old.vote_all({A: "up", B: "down"})
+    old.wait(10)
+    old.vote_all({A: "unknown", B: "down"})
+    old.wait(70)
+    assert len(blocked(old)) == 1
+    sim = ControllerSim(old.settings, records=old.records, state=old.state, now=old.now).start()
+    sim.vote_all({A: "unknown", B: "down"})
+    sim.wait(6)
+    assert blocked(sim) == blocked(old)
