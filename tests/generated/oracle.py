@@ -640,8 +640,9 @@ class Oracle:
         """Row: "a removed address waits for its replacement", whose write was refused once."""
         entries, served_values = copy.balancer.listed_entries, self.served_values(copy)[0]
         refused_at = self.obstacle_tracker.exemptions_by_copy[copy].refused_once_at
+        due_values = self.bounds_by_fqdn[copy.name.fqdn].required_from.keys() - served_values
         return all(entry.value != value for entry in entries) and any(
-            entry.value not in served_values and LONG_AGO < entry.listing_changed_at <= refused_at
+            entry.value in due_values and LONG_AGO < entry.listing_changed_at <= refused_at
             for entry in entries
         )
 

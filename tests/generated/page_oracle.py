@@ -284,8 +284,9 @@ class PageOracle:
             # Rule 1 makes only the drain of "a last healthy address" a cause of its own.
             server = self._ground_truth.servers[entry.server]
             had_failed = (
-                server.state != "up"
-                and server.changed_at < entry.override_changed_at - PAGE_DEADLINE_S
+                self._ground_truth.majority_result(balancer.name.check, entry.server) is False
+                and server.changed_at + balancer.name.down_after
+                < entry.override_changed_at - PAGE_DEADLINE_S
             )
             if entry.override_changed_at >= failed_at and not had_failed:
                 yield "override", entry.value
