@@ -920,4 +920,20 @@ REGRESSION_SCENARIOS = {
         ipv6=(1,),
         agents=2,
     ),
+    "needless handovers for failed claims delay a later one": Scenario(
+        9417484,
+        www_names(1, 3),
+        (
+            Step("start", wait=30),
+            Step("disturb", 1, WWW, "transfer", 6.1, period=6.2),
+            Step("break", how="error", wait=0),
+            Step("fail", 1, how="refused", wait=49),
+            Step("repair", wait=0.1),
+            Step("recover", 1, wait=5),
+            Step("cut", how="hang", wait=0),
+            Step("fail", 1, how="refused"),
+        ),
+        provider="route53",
+        members=3,
+    ),
 }
