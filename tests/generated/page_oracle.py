@@ -369,7 +369,8 @@ class PageOracle:
             page.covered_keys.update(
                 (alert.kind, alert.subject)
                 for alert in logged_alerts
-                if alert.severity == "critical" and alert.part_of in subjects
+                if alert.severity == "critical"
+                if alert.part_of in subjects or _is_quoted_obstacle(page, alert)
             )
             page.covered_keys.update(
                 _alert_key(linked.alert)
@@ -988,6 +989,12 @@ def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
         return True
     may_omit = family in (_OUTAGE_FAMILY, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and unpaged_alert.causes <= page.causes
+
+
+def _is_quoted_obstacle(page: _Page, alert: LoggedAlert) -> bool:
+    """Return whether a page has quoted this zone's error, which then joins it (rule 1)."""
+    is_obstacle = alert.kind == "zone-error" and "failover-blocked" in page.families
+    return is_obstacle and _tokenize(alert.sentence) <= page.text_tokens
 
 
 def _has_causes_of(page: _Page, balancer: Balancer) -> bool:
