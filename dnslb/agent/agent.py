@@ -162,8 +162,8 @@ class UpstreamSession:
         if self.check_list is None or report is None:
             return False
         votes = self._votes_for_upstream(self.check_list, report)
-        monitor_count = len(self.check_list.monitors)
-        last_post = self._posted_votes or _UpstreamVotes(bytes(monitor_count), votes.is_complete)
+        # A complete report without any vote still shows the upstream that this agent is running.
+        last_post = self._posted_votes or _UpstreamVotes(bytes(len(votes.votes)), False)
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
     async def post_votes(self, report: Report | None) -> None:

@@ -55,6 +55,16 @@ async def test_nothing_is_posted_until_first_result_or_keep_alive(
     assert upstream.posted_votes == ["-"]
 
 
+async def test_agent_without_checks_reports_at_once(
+    start_agent: StartAgent, autojump_clock: MockClock
+) -> None:
+    upstream = ScriptedUpstream("a")
+    agent_run = await start_agent(upstream)
+    await agent_run.source.report_votes("")
+    await trio.sleep(5)
+    assert upstream.posted_votes == [""]
+
+
 async def test_unchanged_report_is_reposted_after_keep_alive_interval(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:

@@ -936,4 +936,16 @@ REGRESSION_SCENARIOS = {
         provider="route53",
         members=3,
     ),
+    "agents without checks report only at their keep-alive": Scenario(
+        9417713,
+        (Name("n0.t0", (1, 3), source="ingress"),),
+        (
+            Step("start", wait=15),
+            Step("fail", 3, how="refused", wait=2),
+            Step("undeclare", target="n0.t0.example.org", wait=2),
+            Step("stop", target="leader", how="term", wait=0),
+            Step("start", wait=25),
+        ),
+        agents=2,
+    ),
 }
