@@ -103,6 +103,8 @@ class _Page:
     """The alerts that it does not name, but that have been seen to follow from its cause."""
     families: set[str] = field(default_factory=set)
     text_tokens: set[str] = field(default_factory=set)
+    quoted_zones: set[str] = field(default_factory=set)
+    """The zones whose errors it quotes as the obstacles of blocked failovers."""
     names: set[str] = field(default_factory=set)
     """The subjects of its alerts, and the names that they are about."""
     member_names: set[str] = field(default_factory=set)
@@ -604,6 +606,8 @@ class PageOracle:
         page.families |= set(map(_alert_family, problems))
         page.providers.update(*(self._providers_of(*_alert_key(alert)) for alert in problems))
         page.text_tokens |= _tokenize(message["text"])
+        if "failover-blocked" in page.families:
+            page.quoted_zones.update(zone for zone, _ in _ZONE_ERROR.findall(message["text"]))
         page.names |= _names_in(message)
         page.causes |= {
             cause
@@ -992,9 +996,8 @@ def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
 
 
 def _is_quoted_obstacle(page: _Page, alert: LoggedAlert) -> bool:
-    """Return whether a page has quoted this zone's error, which then joins it (rule 1)."""
-    is_obstacle = alert.kind == "zone-error" and "failover-blocked" in page.families
-    return is_obstacle and _tokenize(alert.sentence) <= page.text_tokens
+    """Return whether a page has quoted "the same alert" (rule 1), whose error may have changed."""
+    return alert.kind == "zone-error" and alert.subject in page.quoted_zones
 
 
 def _has_causes_of(page: _Page, balancer: Balancer) -> bool:
