@@ -948,4 +948,19 @@ REGRESSION_SCENARIOS = {
         ),
         agents=2,
     ),
+    "the TTL of an emptied RRset is forgotten after a restart": Scenario(
+        9417789,
+        www_names(2, 3, existing="same", existing_ttl=3600),
+        (
+            Step("start"),
+            Step("override", 2, WWW, "drain", 3),
+            Step("stop", target="leader", how="term", wait=0),
+            Step("start", wait=12),
+            Step("clear", 2, WWW, "drain", 3),
+            Step("override", 2, WWW, "drain", 3),
+            Step("drain_wait", 2, WWW, wait=0),
+            Step("await_drain", wait=0),
+        ),
+        ipv6=(2,),
+    ),
 }

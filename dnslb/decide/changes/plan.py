@@ -41,6 +41,7 @@ from dnslb.decide.changes.zone_plan import (
 from dnslb.decide.guard.withdrawal_guard import failback_id
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.dns.records import Change, ChangeCause, RRset, RRsetKey
 
@@ -96,7 +97,8 @@ class Planner:
         for diffs in draft.diff_groups:
             yield
             for change in draft.to_changes(holds.apply_rules(holds.POST_GUARD_RULES, draft, diffs)):
-                inputs.decisions.metadata.record_cache_expiries(change, inputs.now.wall)
+                new_ttl = diffs[0].balancer.lb.policy.ttl
+                inputs.decisions.metadata.record_cache_expiries(change, inputs.now.wall, new_ttl)
                 plan.changes.append(change)
         plan.queued_changes.sort(key=lambda queued_change: queued_change[0].key)
         _plan_released_deletions(draft)
@@ -185,10 +187,26 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
         write_ahead.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
     if rrset and key in write_ahead.owned and is_created_by_another(rrset, write_ahead.owned[key]):
         write_ahead.set_owned(key, None)  # The intent to create it gave dnslb no claim.
+    if rrset and _is_new_family(draft, balancer.lb, rrset):
+        write_ahead.set_owned(key, None)
     if not rrset or not is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key)):
         return
     if not is_adoption_rejected(draft, balancer, key):
         write_ahead.set_owned(key, owned_from_existing(zone.name, rrset, None))
+
+
+def _is_new_family(draft: ZoneDraft, lb: LoadBalancer, rrset: RRset) -> bool:
+    """Return whether someone else uses a record type that dnslb has emptied, and no longer lists.
+
+    Such an RRset is owned only to store its metadata.
+    """
+    decisions = draft.inputs.decisions
+    owned_rrset = decisions.owned.get(rrset.key)
+    if owned_rrset is None or any(owned_rrset.possible_values):
+        return False
+    is_listed = rrset.key.rtype in map(rtype_of, (*lb.addresses, *lb.policy.fallback))
+    withdrawals = decisions.metadata.withdrawn.get(rrset.key, ())
+    return not is_listed and all(address not in rrset.values for address, _ in withdrawals)
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:

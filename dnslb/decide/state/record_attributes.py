@@ -93,10 +93,13 @@ class RecordMetadata:
             del self._empty_sources_by_name[lb.name]
         return _keys_at(lb.name)
 
-    def record_cache_expiries(self, change: Change, now_wall: float) -> None:
+    def record_cache_expiries(
+        self, change: Change, now_wall: float, new_rrset_ttl: float = math.inf
+    ) -> None:
         """Remember the TTL that a planned change lowers and the addresses that it withdraws.
 
-        Those that have run out are forgotten.
+        Those that have run out are forgotten. Deleting an RRset lowers its TTL to
+        ``new_rrset_ttl``, with which it would be created again.
         """
         expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > now_wall}
         old_ttl = self.old_ttls.pop(change.key, OldTtl())
@@ -108,7 +111,8 @@ class RecordMetadata:
             expiries |= {address: max(until_wall, expiries.get(address, 0.0)) for address in ips}
         if expiries:
             self.withdrawn[change.key] = tuple(sorted(expiries.items()))
-        if change.before and change.after and change.before.ttl > change.after.ttl:
+        new_ttl = change.after.ttl if change.after else new_rrset_ttl
+        if change.before and change.before.ttl > new_ttl:
             old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, change.before.ttl))
         if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl

@@ -8,12 +8,14 @@ import msgspec
 import pytest
 
 from dnslb.daemon.commands.propagation_wait import effective_at_wall
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import OwnedRRset
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, IP_A, IP_B, IP_C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IPV6 = "2001:db8::2"
 WWW_KEY = RRsetKey(WWW, "A")
 
 
@@ -35,11 +37,11 @@ def restart(old_sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-def drain_and_get_wait_s(sim: ControllerSim) -> float:
+def drain_and_get_wait_s(sim: ControllerSim, address: str = IP_B) -> float:
     """Drain an address, and return how long clients may still use it."""
-    response = sim.command("drain", IP_B)
+    response = sim.command("drain", address)
     done_wall = effective_at_wall(
-        sim.status, Command("drain", (IP_B,), "kim"), response, sim.now.wall
+        sim.status, Command("drain", (address,), "kim"), response, sim.now.wall
     )
     assert done_wall is not None
     return done_wall - sim.now.wall
@@ -79,3 +81,39 @@ def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None
     owned_rrset = replace(sim.state.checkpoint.owned[WWW_KEY], withdrawn=msgspec.UNSET)
     assert owned_rrset == OwnedRRset("example.org", 2, (IP_A, IP_B))
     assert b"old_ttl" not in msgspec.json.encode(sim.state.checkpoint.owned[WWW_KEY])
+
+
+def long_ipv6_ttl_sim() -> ControllerSim:
+    """Return a simulation in which dnslb has adopted an AAAA record, and keeps its TTL."""
+    lb = make_balancer(WWW, IP_A, IPV6)
+    sim = ControllerSim(settings(replace(lb, policy=replace(lb.policy, keeps_ttl=True))))
+    sim.publish(WWW, IP_A)
+    sim.publish(WWW, IPV6, ttl=3600, rtype="AAAA")
+    sim.start().vote_all("up")
+    sim.wait(20)
+    return sim
+
+
+def test_ttl_of_an_emptied_rrset_survives_a_restart_and_is_restored() -> None:
+    sim = long_ipv6_ttl_sim()
+    sim.command("drain", IPV6)
+    sim.wait(10)
+    assert RRsetKey(WWW, "AAAA") not in sim.records
+    sim = restart(sim)
+    assert drain_and_get_wait_s(sim, IPV6) == 3590
+    sim.command("clear", IPV6)
+    sim.wait(10)
+    assert sim.records[RRsetKey(WWW, "AAAA")] == (3600, (IPV6,))
+
+
+@pytest.mark.parametrize(("address", "is_kept"), [("2001:db8::99", True), (IPV6, False)])
+def test_old_ttl_gives_no_claim_to_anothers_record_of_a_removed_family(address, is_kept) -> None:
+    sim = long_ipv6_ttl_sim()
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A))))
+    sim.vote_all("up")
+    sim.wait(20)
+    assert RRsetKey(WWW, "AAAA") not in sim.records
+    sim.publish(WWW, address, rtype="AAAA")
+    sim.command("sync")
+    sim.wait(20)
+    assert (RRsetKey(WWW, "AAAA") in sim.records) == is_kept
