@@ -164,7 +164,9 @@ class _ProblemBuilder:
         self._rrset_by_change = {c.id: c.key for c in status.changes} if has_held_changes else {}
         self._stuck_names_by_zone: dict[str, set[str]] = {}
         for view in (view for view in status.loadbalancers.values() if view.down_addresses):
-            if any(a.published and a.address not in view.desired for a in view.down_addresses):
+            # While records are unread, a message says only that clients may be affected.
+            unwanted_addrs = set(view.published or ()).difference(view.desired)
+            if any(down.address in unwanted_addrs for down in view.down_addresses):
                 self._stuck_names_by_zone.setdefault(view.zone or "", set()).add(view.name)
 
     def build(self, urgent_alerts: list[StatusAlert]) -> dict[Key, Problem]:

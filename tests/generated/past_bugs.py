@@ -963,4 +963,16 @@ REGRESSION_SCENARIOS = {
         ),
         ipv6=(2,),
     ),
+    "a page about unread records counts as having reported the impact": Scenario(
+        9418337,
+        www_names(1, 2, check="bare-options", existing="other"),
+        (
+            Step("start"),
+            Step("disturb", 2, WWW, "kill", 3.5, period=14.8),
+            Step("break", how="deny", wait=0),
+            Step("fail", 2, how="refused"),
+        ),
+        provider="route53",
+        ipv6=(2,),
+    ),
 }
