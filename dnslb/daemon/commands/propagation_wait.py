@@ -257,9 +257,13 @@ def _unlogged_cache_expiries(
     """Yield the cache expiries that the history of DNS changes does not show."""
     if (zone := status.zones.get(record.zone)) is not None:
         yield evidence.expiry_wall(zone.vanished_until.get((record.name, record.address), 0.0))
-    # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
-    for rtype in MANAGED_RTYPES:
-        if (old_ttl := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
+    # A deleted RRset may store nothing, so the TTLs of the name's other RRsets count too.
+    published = record.lb_view.published if record.lb_view else None
+    is_deleted = record.key.rtype not in map(rtype_of, published or ())
+    for key in (RRsetKey(record.name, rtype) for rtype in MANAGED_RTYPES):
+        was_deleted = record.address in dict(status.withdrawn_by_rrset.get(key, ()))
+        if (key == record.key or is_deleted or was_deleted) and key in status.old_ttls:
+            old_ttl = status.old_ttls[key]
             yield evidence.expiry_wall(old_ttl.until_wall)
             yield served_wall + old_ttl.served_ttl
 

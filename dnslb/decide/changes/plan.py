@@ -97,8 +97,13 @@ class Planner:
         for diffs in draft.diff_groups:
             yield
             for change in draft.to_changes(holds.apply_rules(holds.POST_GUARD_RULES, draft, diffs)):
-                new_ttl = diffs[0].balancer.lb.policy.ttl
-                inputs.decisions.metadata.record_cache_expiries(change, inputs.now.wall, new_ttl)
+                owned_rrset = inputs.decisions.owned.get(change.key)
+                inputs.decisions.metadata.record_cache_expiries(
+                    change,
+                    inputs.now.wall,
+                    new_ttl=diffs[0].balancer.lb.policy.ttl,
+                    last_ttl=owned_rrset.ttl if owned_rrset else 0,
+                )
                 plan.changes.append(change)
         plan.queued_changes.sort(key=lambda queued_change: queued_change[0].key)
         _plan_released_deletions(draft)
@@ -187,7 +192,7 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
         write_ahead.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
     if rrset and key in write_ahead.owned and is_created_by_another(rrset, write_ahead.owned[key]):
         write_ahead.set_owned(key, None)  # The intent to create it gave dnslb no claim.
-    if rrset and _is_new_family(draft, balancer.lb, rrset):
+    if rrset and _is_recreated_by_another(draft, balancer.lb, rrset):
         write_ahead.set_owned(key, None)
     if not rrset or not is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key)):
         return
@@ -195,18 +200,22 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
         write_ahead.set_owned(key, owned_from_existing(zone.name, rrset, None))
 
 
-def _is_new_family(draft: ZoneDraft, lb: LoadBalancer, rrset: RRset) -> bool:
-    """Return whether someone else uses a record type that dnslb has emptied, and no longer lists.
+def _is_recreated_by_another(draft: ZoneDraft, lb: LoadBalancer, rrset: RRset) -> bool:
+    """Return whether someone else has created an RRset that dnslb owns only for its metadata.
 
-    Such an RRset is owned only to store its metadata.
+    It stays ours if it has a recently withdrawn address, or if dnslb may yet need its attributes.
     """
     decisions = draft.inputs.decisions
     owned_rrset = decisions.owned.get(rrset.key)
     if owned_rrset is None or any(owned_rrset.possible_values):
         return False
     is_listed = rrset.key.rtype in map(rtype_of, (*lb.addresses, *lb.policy.fallback))
-    withdrawals = decisions.metadata.withdrawn.get(rrset.key, ())
-    return not is_listed and all(address not in rrset.values for address, _ in withdrawals)
+    if is_listed and decisions.metadata.attributes(rrset.key):
+        return False
+    return not any(
+        address in rrset.values and until_wall > draft.inputs.now.wall
+        for address, until_wall in decisions.metadata.withdrawn.get(rrset.key, ())
+    )
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:

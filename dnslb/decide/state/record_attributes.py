@@ -94,12 +94,12 @@ class RecordMetadata:
         return _keys_at(lb.name)
 
     def record_cache_expiries(
-        self, change: Change, now_wall: float, new_rrset_ttl: float = math.inf
+        self, change: Change, now_wall: float, *, new_ttl: float = math.inf, last_ttl: int = 0
     ) -> None:
         """Remember the TTL that a planned change lowers and the addresses that it withdraws.
 
-        Those that have run out are forgotten. Deleting an RRset lowers its TTL to
-        ``new_rrset_ttl``, with which it would be created again.
+        Those that have run out are forgotten. An RRset that is deleted would be created again with
+        ``new_ttl``, and one that is created had ``last_ttl`` before its deletion.
         """
         expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > now_wall}
         old_ttl = self.old_ttls.pop(change.key, OldTtl())
@@ -111,9 +111,9 @@ class RecordMetadata:
             expiries |= {address: max(until_wall, expiries.get(address, 0.0)) for address in ips}
         if expiries:
             self.withdrawn[change.key] = tuple(sorted(expiries.items()))
-        new_ttl = change.after.ttl if change.after else new_rrset_ttl
-        if change.before and change.before.ttl > new_ttl:
-            old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, change.before.ttl))
+        cached_ttl = change.before.ttl if change.before else last_ttl if expiries else 0
+        if cached_ttl > (change.after.ttl if change.after else new_ttl):
+            old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, cached_ttl))
         if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl
 

@@ -85,9 +85,9 @@ def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None
 
 def long_ipv6_ttl_sim() -> ControllerSim:
     """Return a simulation in which dnslb has adopted an AAAA record, and keeps its TTL."""
-    lb = make_balancer(WWW, IP_A, IPV6)
+    lb = make_balancer(WWW, IP_A, IP_B, IPV6)
     sim = ControllerSim(settings(replace(lb, policy=replace(lb.policy, keeps_ttl=True))))
-    sim.publish(WWW, IP_A)
+    sim.publish(WWW, IP_A, IP_B)
     sim.publish(WWW, IPV6, ttl=3600, rtype="AAAA")
     sim.start().vote_all("up")
     sim.wait(20)
@@ -106,12 +106,28 @@ def test_ttl_of_an_emptied_rrset_survives_a_restart_and_is_restored() -> None:
     assert sim.records[RRsetKey(WWW, "AAAA")] == (3600, (IPV6,))
 
 
-@pytest.mark.parametrize(("address", "is_kept"), [("2001:db8::99", True), (IPV6, False)])
-def test_old_ttl_gives_no_claim_to_anothers_record_of_a_removed_family(address, is_kept) -> None:
+def test_ttl_of_an_emptied_rrset_does_not_delay_a_drain_of_the_other_family() -> None:
     sim = long_ipv6_ttl_sim()
-    sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A))))
-    sim.vote_all("up")
-    sim.wait(20)
+    sim.command("drain", IPV6)
+    sim.wait(10)
+    assert drain_and_get_wait_s(sim) == 60
+
+
+@pytest.mark.parametrize(
+    ("is_listed", "address", "elapsed_s", "is_kept"),
+    [
+        (True, "2001:db8::99", 20, True),
+        (False, "2001:db8::99", 20, True),
+        (False, IPV6, 20, False),
+        pytest.param(False, IPV6, 4400, True, marks=pytest.mark.slow),
+    ],
+)
+def test_old_ttl_gives_no_claim_to_anothers_record(is_listed, address, elapsed_s, is_kept) -> None:
+    sim = long_ipv6_ttl_sim()
+    if not is_listed:
+        sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A, IP_B))))
+    sim.vote_all({IP_A: "up", IP_B: "up", IPV6: "down"})
+    sim.wait(elapsed_s)
     assert RRsetKey(WWW, "AAAA") not in sim.records
     sim.publish(WWW, address, rtype="AAAA")
     sim.command("sync")
