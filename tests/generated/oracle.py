@@ -76,8 +76,8 @@ class RecordHistory:
     withdrawn_at_by_address: dict[str, float] = field(default_factory=dict)
     """When dnslb last withdrew each address."""
     written_at: float = LONG_AGO
-    created_at: float = LONG_AGO
-    """When dnslb last created one of the name's RRsets."""
+    created_at_by_type: dict[str, float] = field(default_factory=dict)
+    """When dnslb last created each of the name's RRsets."""
     empty_at: float = LONG_AGO
     """When the name last had no records."""
     written_types: set[str] = field(default_factory=set)
@@ -221,10 +221,11 @@ class Oracle:
         # dnslb owns RRsets, not names, and gives up those that it deletes.
         # Until it has stored a creation, an edit looks like someone else's creation (rule 3.3).
         # Row: "the record is unmanaged".
-        is_creation_edited = (
-            new_values - old_values and history.created_at > history.confirmed_until
+        is_creation_edited = any(
+            history.created_at_by_type.get(record_type(value), LONG_AGO) > history.confirmed_until
+            for value in new_values - old_values
         )
-        if is_creation_edited or _adds_record_type(old_values, new_values):
+        if is_creation_edited or _added_types(old_values, new_values):
             history.ownership, history.written_types = "unmanaged", set()
 
     def _watched_from(self, copy: ProviderCopy, value: str) -> float:
@@ -255,8 +256,7 @@ class Oracle:
         history.written_at = now
         self.obstacle_tracker.record_in_dns(copy, before)  # They may never have been polled.
         self.providers_needing_handover.discard(copy.provider)
-        if _adds_record_type(before, after):
-            history.created_at = now
+        history.created_at_by_type |= dict.fromkeys(_added_types(before, after), now)
         history.written_types |= set(map(record_type, before ^ after))
         if history.written_types >= set(map(record_type, after)):
             history.ownership = "managed"
@@ -727,8 +727,8 @@ def format_values(values: set[str]) -> str:
     return str(sorted(values)) if len(values) < 9 else f"{len(values)} addresses"
 
 
-def _adds_record_type(old_values: set[str], new_values: set[str]) -> bool:
-    return not {*map(record_type, new_values)} <= {*map(record_type, old_values)}
+def _added_types(old_values: set[str], new_values: set[str]) -> set[str]:
+    return {*map(record_type, new_values)} - {*map(record_type, old_values)}
 
 
 def _is_ideal(copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds) -> bool:

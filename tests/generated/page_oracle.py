@@ -103,8 +103,8 @@ class _Page:
     """The alerts that it does not name, but that have been seen to follow from its cause."""
     families: set[str] = field(default_factory=set)
     text_tokens: set[str] = field(default_factory=set)
-    quoted_zones: set[str] = field(default_factory=set)
-    """The zones whose errors it quotes as the obstacles of blocked failovers."""
+    quoted_zones: dict[str, float] = field(default_factory=dict)
+    """The zones whose errors it quotes as obstacles, and when each last had an alert."""
     names: set[str] = field(default_factory=set)
     """The subjects of its alerts, and the names that they are about."""
     member_names: set[str] = field(default_factory=set)
@@ -367,6 +367,7 @@ class PageOracle:
         blocked_subjects = {subject for kind, subject in keys if kind == "failover-blocked"}
         self._follow_held_withdrawals(alerts)
         for page in self._open_pages_by_id.values():
+            self._age_quoted_zones(page, keys)
             subjects = {subject for _, subject in page.named_keys}
             page.covered_keys.update(
                 (alert.kind, alert.subject)
@@ -384,6 +385,15 @@ class PageOracle:
             page.covered_keys.update(self._suspended_writes(page, blocked_subjects))
             page.covered_keys.update(self._blocked_by_same_fault(page, alerts))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
+
+    def _age_quoted_zones(self, page: _Page, firing_keys: set[AlertKey]) -> None:
+        """Drop the zones whose alerts have left (rule 3), after a new leader's first minute."""
+        now = self._ground_truth.now()
+        page.quoted_zones = {
+            zone: now if ("zone-error", zone) in firing_keys else seen_at
+            for zone, seen_at in page.quoted_zones.items()
+            if now <= max(seen_at, self._undisturbed_from + RESOLVE_S) + RESOLVE_S + self._slack_s
+        }
 
     def _follow_held_withdrawals(self, alerts: Sequence[_LinkedAlert]) -> None:
         """Keep a held withdrawal in its page under a new id, unless it may have left that page."""
@@ -607,7 +617,7 @@ class PageOracle:
         page.providers.update(*(self._providers_of(*_alert_key(alert)) for alert in problems))
         page.text_tokens |= _tokenize(message["text"])
         if "failover-blocked" in page.families:
-            page.quoted_zones.update(zone for zone, _ in _ZONE_ERROR.findall(message["text"]))
+            page.quoted_zones |= {zone: sent_at for zone, _ in _ZONE_ERROR.findall(message["text"])}
         page.names |= _names_in(message)
         page.causes |= {
             cause
