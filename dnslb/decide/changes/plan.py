@@ -101,7 +101,7 @@ class Planner:
                 inputs.decisions.metadata.record_cache_expiries(
                     change,
                     inputs.now.wall,
-                    new_ttl=diffs[0].balancer.lb.policy.ttl,
+                    assumed_ttl=_assumed_ttl(draft.zone, diffs[0].balancer.lb),
                     last_ttl=owned_rrset.ttl if owned_rrset else 0,
                 )
                 plan.changes.append(change)
@@ -216,6 +216,12 @@ def _is_recreated_by_another(draft: ZoneDraft, lb: LoadBalancer, rrset: RRset) -
         address in rrset.values and until_wall > draft.inputs.now.wall
         for address, until_wall in decisions.metadata.withdrawn.get(rrset.key, ())
     )
+
+
+def _assumed_ttl(zone: ZoneState, lb: LoadBalancer) -> int:
+    """Return the TTL that all RRsets of a name have, and that a new one gets; 0 if they differ."""
+    rrsets = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    return lb.policy.ttl if all(r is None or r.ttl == lb.policy.ttl for r in rrsets) else 0
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:

@@ -94,12 +94,12 @@ class RecordMetadata:
         return _keys_at(lb.name)
 
     def record_cache_expiries(
-        self, change: Change, now_wall: float, *, new_ttl: float = math.inf, last_ttl: int = 0
+        self, change: Change, now_wall: float, *, assumed_ttl: float = math.inf, last_ttl: int = 0
     ) -> None:
         """Remember the TTL that a planned change lowers and the addresses that it withdraws.
 
-        Those that have run out are forgotten. An RRset that is deleted would be created again with
-        ``new_ttl``, and one that is created had ``last_ttl`` before its deletion.
+        Those that have run out are forgotten. A deletion lowers the TTL to ``assumed_ttl``, which
+        the next leader would take for it. An RRset that is created had ``last_ttl`` before.
         """
         expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > now_wall}
         old_ttl = self.old_ttls.pop(change.key, OldTtl())
@@ -112,7 +112,7 @@ class RecordMetadata:
         if expiries:
             self.withdrawn[change.key] = tuple(sorted(expiries.items()))
         cached_ttl = change.before.ttl if change.before else last_ttl if expiries else 0
-        if cached_ttl > (change.after.ttl if change.after else new_ttl):
+        if cached_ttl > (change.after.ttl if change.after else assumed_ttl):
             old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, cached_ttl))
         if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl

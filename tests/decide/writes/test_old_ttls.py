@@ -83,27 +83,29 @@ def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None
     assert b"old_ttl" not in msgspec.json.encode(sim.state.checkpoint.owned[WWW_KEY])
 
 
-def long_ipv6_ttl_sim() -> ControllerSim:
+def long_ipv6_ttl_sim(ipv4_ttl: int = 60, ipv6_ttl: int = 3600) -> ControllerSim:
     """Return a simulation in which dnslb has adopted an AAAA record, and keeps its TTL."""
     lb = make_balancer(WWW, IP_A, IP_B, IPV6)
     sim = ControllerSim(settings(replace(lb, policy=replace(lb.policy, keeps_ttl=True))))
-    sim.publish(WWW, IP_A, IP_B)
-    sim.publish(WWW, IPV6, ttl=3600, rtype="AAAA")
+    sim.publish(WWW, IP_A, IP_B, ttl=ipv4_ttl)
+    sim.publish(WWW, IPV6, ttl=ipv6_ttl, rtype="AAAA")
     sim.start().vote_all("up")
     sim.wait(20)
     return sim
 
 
-def test_ttl_of_an_emptied_rrset_survives_a_restart_and_is_restored() -> None:
-    sim = long_ipv6_ttl_sim()
+@pytest.mark.parametrize("ipv4_ttl", [4, 60, 3600])
+@pytest.mark.parametrize("ttl", [40, 60, 3600])
+def test_ttl_of_an_emptied_rrset_survives_a_restart_and_is_restored(ipv4_ttl, ttl) -> None:
+    sim = long_ipv6_ttl_sim(ipv4_ttl, ttl)
     sim.command("drain", IPV6)
     sim.wait(10)
     assert RRsetKey(WWW, "AAAA") not in sim.records
     sim = restart(sim)
-    assert drain_and_get_wait_s(sim, IPV6) == 3590
+    assert ttl - 10 <= drain_and_get_wait_s(sim, IPV6) <= max(ttl, ipv4_ttl)
     sim.command("clear", IPV6)
     sim.wait(10)
-    assert sim.records[RRsetKey(WWW, "AAAA")] == (3600, (IPV6,))
+    assert sim.records[RRsetKey(WWW, "AAAA")] == (ttl, (IPV6,))
 
 
 def test_ttl_of_an_emptied_rrset_does_not_delay_a_drain_of_the_other_family() -> None:
