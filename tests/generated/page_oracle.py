@@ -616,8 +616,6 @@ class PageOracle:
         page.families |= set(map(_alert_family, problems))
         page.providers.update(*(self._providers_of(*_alert_key(alert)) for alert in problems))
         page.text_tokens |= _tokenize(message["text"])
-        if "failover-blocked" in page.families:
-            page.quoted_zones |= {zone: sent_at for zone, _ in _ZONE_ERROR.findall(message["text"])}
         page.names |= _names_in(message)
         page.causes |= {
             cause
@@ -636,6 +634,8 @@ class PageOracle:
             is_cluster = self._ground_truth.scenario.members > 1
             page.began_at = self._fault_started_at if page.is_delayed else sent_at
             page.may_be_shared = is_cluster and unsettled_at > page.began_at - RESOLVE_S
+        if "failover-blocked" in {*page.families, *map(_alert_family, message["problems"])}:
+            page.quoted_zones |= {zone: sent_at for zone, _ in _ZONE_ERROR.findall(message["text"])}
         page.message_ids.add(message["message_id"])
         page.last_sent_at = sent_at
         page.sent_at_by_sender[message["instance_id"], message["worsened"]] = sent_at
