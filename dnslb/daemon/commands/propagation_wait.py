@@ -260,9 +260,10 @@ def _unlogged_cache_expiries(
     # A deleted RRset may store nothing, so the TTLs of the name's other RRsets count too.
     published = record.lb_view.published if record.lb_view else None
     is_deleted = record.key.rtype not in map(rtype_of, published or ())
+    lacks_ttl = is_deleted and record.key not in status.old_ttls
     for key in (RRsetKey(record.name, rtype) for rtype in MANAGED_RTYPES):
         was_deleted = record.address in dict(status.withdrawn_by_rrset.get(key, ()))
-        if (key == record.key or is_deleted or was_deleted) and key in status.old_ttls:
+        if (key == record.key or lacks_ttl or was_deleted) and key in status.old_ttls:
             old_ttl = status.old_ttls[key]
             yield evidence.expiry_wall(old_ttl.until_wall)
             yield served_wall + old_ttl.served_ttl

@@ -193,7 +193,7 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
     if rrset and key in write_ahead.owned and is_created_by_another(rrset, write_ahead.owned[key]):
         write_ahead.set_owned(key, None)  # The intent to create it gave dnslb no claim.
     if rrset and _is_recreated_by_another(draft, balancer.lb, rrset):
-        write_ahead.set_owned(key, None)
+        write_ahead.give_up_emptied(key, draft.inputs.now.wall)
     if not rrset or not is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key)):
         return
     if not is_adoption_rejected(draft, balancer, key):

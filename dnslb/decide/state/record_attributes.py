@@ -128,6 +128,14 @@ class RecordMetadata:
             self.withdrawn[sibling] = tuple(merged_expiries.items())
         return keys
 
+    def propagate_old_ttl(self, key: RRsetKey, others: Iterable[RRsetKey], now_wall: float) -> None:
+        """Make the old TTLs of ``others`` last at least as long as that of an RRset."""
+        old_ttl = self.old_ttls.get(key, OldTtl())
+        until_wall = max(old_ttl.until_wall, now_wall + old_ttl.served_ttl)
+        for other in others if until_wall > now_wall else ():
+            own_ttl = self.old_ttls.get(other, OldTtl())
+            self.old_ttls[other] = replace(own_ttl, until_wall=max(own_ttl.until_wall, until_wall))
+
     def record_released_addresses(self, key: RRsetKey, ttl: int) -> None:
         """Keep the withdrawn addresses of an RRset at a name that dnslb gives up."""
         old_ttl = self.old_ttls.get(key, OldTtl())

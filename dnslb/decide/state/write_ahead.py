@@ -342,6 +342,13 @@ class WriteAheadState:
             self._refresh_metadata(self.metadata.propagate_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
+    def give_up_emptied(self, key: RRsetKey, now_wall: float) -> None:
+        """Stop owning an emptied RRset. The name's others store what resolvers may still have."""
+        siblings = self.metadata.propagate_withdrawn(key, self._owned)
+        self.metadata.propagate_old_ttl(key, siblings, now_wall)
+        self._refresh_metadata(siblings)
+        self.set_owned(key, None)
+
     def store_attrs(
         self,
         rrsets: Iterable[RRset],

@@ -135,3 +135,22 @@ def test_old_ttl_gives_no_claim_to_anothers_record(is_listed, address, elapsed_s
     sim.command("sync")
     sim.wait(20)
     assert (RRsetKey(WWW, "AAAA") in sim.records) == is_kept
+
+
+def test_old_ttl_outlasts_the_ownership_of_an_emptied_rrset() -> None:
+    sim = long_ipv6_ttl_sim()
+    sim.command("drain", IPV6)
+    sim.wait(10)
+    sim.publish(WWW, "2001:db8::99", rtype="AAAA")
+    sim.command("sync")
+    sim.wait(10)
+    assert RRsetKey(WWW, "AAAA") not in sim.state.checkpoint.owned
+    assert drain_and_get_wait_s(restart(sim), IPV6) == 3580
+
+
+def test_emptied_rrset_waits_only_for_its_own_old_ttl() -> None:
+    sim = long_ipv6_ttl_sim(4, 3600)
+    for kind, address in (("drain", IPV6), ("clear", IPV6), ("drain", IP_A)):
+        sim.command(kind, address)
+        sim.wait(10)
+    assert drain_and_get_wait_s(sim) == 4
