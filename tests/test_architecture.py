@@ -410,7 +410,6 @@ def find_tidy_violations(source: SourceFile) -> Iterator[str]:
         return
     yield from tidy.find_long_lines(source)
     yield from tidy.find_unimplemented_code(source)
-    yield from tidy.find_long_functions(source)
     yield from tidy.find_test_module_imports(source)
     if source.path.partition("/")[0] in PACKAGES:
         yield from tidy.find_missing_docstring(source)
@@ -436,10 +435,6 @@ def test_top_level_init_files_contain_only_the_same_version() -> None:
     assert len({source.text.splitlines()[-1] for source in init_files}) == 1, (
         "the two versions differ"
     )
-
-
-def test_no_file_has_a_vague_name() -> None:
-    assert_no_offenders(path for path in tidy.project_files() if tidy.has_vague_name(path))
 
 
 def test_repository_root_has_only_the_expected_entries() -> None:

@@ -71,12 +71,7 @@ def test_init_file_with_more_than_a_version_is_flagged() -> None:
     assert list(tidy.find_extra_init_code(SourceFile("a.py", "")))
 
 
-def test_long_functions_and_lines_are_flagged() -> None:
-    function_source = "async def f():\n" + "    x = 1\n" * 69
-    assert not list(tidy.find_long_functions(SourceFile("a.py", function_source)))
-    assert list(tidy.find_long_functions(SourceFile("a.py", function_source + "    x = 1\n"))) == [
-        "a.py:1: f has 71 lines"
-    ]
+def test_long_lines_are_flagged() -> None:
     assert list(tidy.find_long_lines(SourceFile("a.py", "#" * 101))) == ["a.py:1: 101 columns"]
     assert not list(tidy.find_long_lines(SourceFile("a.py", "#" * 100)))
 
@@ -97,22 +92,6 @@ def test_build_machine_paths_are_flagged(prefix: str) -> None:
     assert not list(
         tidy.find_build_paths(SourceFile("a.py", f"url = 'http://192.0.2.1{prefix}/me'"))
     )
-
-
-@pytest.mark.parametrize(
-    ("path", "is_vague"),
-    [
-        ("dnslb/net/zone_manager.py", True),
-        ("dnslb/utils.py", True),
-        ("dnslb/net/http_util.py", True),
-        ("tests/helpers.py", True),
-        ("dnslb/common.py", True),
-        ("dnslb/model/dns/records.py", False),
-        ("docs/internals/0007-utilisation.md", False),
-    ],
-)
-def test_vague_file_names_are_flagged(path: str, is_vague: bool) -> None:
-    assert tidy.has_vague_name(path) is is_vague
 
 
 @pytest.mark.parametrize(

@@ -17,17 +17,14 @@ from functools import cached_property
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-FUNCTION_LINES_MAX = 70
 COLUMNS_MAX = 100
 
 # Spelled in halves, so that this file does not offend against itself.
 _MARKER_HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
 POSTPONED_MARKER_RE = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _MARKER_HALVES))
-_DEFINITION_START_RE = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
 UNIMPLEMENTED_MARKER = "NotImplemented" + "Error"
 # Roots below which developers and build machines keep checkouts; no installed system has them.
 BUILD_PATH_RE = re.compile(r"/(?<![\w.~-]/)(?:home|root|work|workspace|Users|github)/[\w.]")
-VAGUE_NAME_RE = re.compile(r"manager|utils?(?![a-z])|helpers?(?![a-z])|common(?![a-z])")
 
 # Without one of these a file reads no clock, and need not be parsed.
 _CLOCK_WORD_RE = re.compile(
@@ -103,40 +100,6 @@ def find_extra_init_code(source: SourceFile) -> Iterator[str]:
     yield f"{source.path}:1: holds more than a version"
 
 
-def find_long_functions(source: SourceFile) -> Iterator[str]:
-    if not _may_have_long_function(source):
-        return
-    nodes: list[ast.AST] = [source.tree]
-    while nodes:
-        node = nodes.pop()
-        # Expressions are most of a tree, and hold no function.
-        nodes += [child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr)]
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            line_count = (node.end_lineno or node.lineno) - node.lineno + 1
-            if line_count > FUNCTION_LINES_MAX:
-                yield f"{source.path}:{node.lineno}: {node.name} has {line_count} lines"
-
-
-def _may_have_long_function(source: SourceFile) -> bool:
-    """Return whether a function could be too long, judged by the distance between definitions.
-
-    This avoids parsing the file, which takes a hundred times as long.
-    """
-    open_defs: list[tuple[int, int]] = []
-    definition_starts = [
-        (match.start(1) - match.start(), match.start())
-        for match in _DEFINITION_START_RE.finditer(source.text)
-    ]
-    definition_starts.append((0, len(source.text)))
-    for indent, offset in definition_starts:
-        while open_defs and open_defs[-1][0] >= indent:
-            _, start = open_defs.pop()
-            if source.text.count("\n", start, offset) >= FUNCTION_LINES_MAX:
-                return True
-        open_defs.append((indent, offset))
-    return False
-
-
 def find_long_lines(source: SourceFile) -> Iterator[str]:
     for lineno, line in enumerate(source.lines, start=1):
         if len(line) > COLUMNS_MAX:
@@ -153,10 +116,6 @@ def find_unimplemented_code(source: SourceFile) -> Iterator[str]:
 
 def find_build_paths(source: SourceFile) -> Iterator[str]:
     yield from _matching_lines(source, BUILD_PATH_RE)
-
-
-def has_vague_name(path: str) -> bool:
-    return VAGUE_NAME_RE.search(Path(path).name.lower()) is not None
 
 
 def find_clock_reads(

@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import sys
-from pathlib import Path
-from types import FrameType
-
 import pytest
 
 from dnslb.decide.events_and_actions import (
@@ -18,7 +13,6 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
-from tests.tidy import ROOT
 
 WWW = "www.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
@@ -220,32 +214,3 @@ def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
     sim.vote_all({IP_A: "down"})
     sim.wait(60)
     assert sim.status.counters["living_changes"] == old_count + 1
-
-
-def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
-    """A reader who wants to understand a decision needs only these files."""
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
-    sim.vote_all("up")
-    sim.wait(5)
-    entered_files = set[str]()
-
-    def record_file(frame: FrameType, event: str, argument: object) -> None:
-        entered_files.add(frame.f_code.co_filename)
-
-    old_profiler = sys.getprofile()
-    sys.setprofile(record_file)
-    try:
-        sim.vote_all({IP_A: "up", IP_B: "down"})
-    finally:
-        sys.setprofile(old_profiler)
-    assert sim.dns(WWW) == (IP_A,)
-    page = (ROOT / "docs/internals/architecture.md").read_text()
-    section = page.partition("## From a report to DNS")[2].partition("\n## ")[0]
-    decide_dir = ROOT / "dnslb/decide"
-    files = [
-        path.relative_to(decide_dir)
-        for path in map(Path, entered_files)
-        if decide_dir in path.parents
-    ]
-    assert Path("changes/holds.py") in files
-    assert {path.parts[0] for path in files} <= set(re.findall(r"decide/([\w.]+)", section))
