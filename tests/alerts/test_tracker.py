@@ -350,3 +350,23 @@ def test_new_leader_sends_an_undelivered_page_of_both_logs_once(
             sent_ids.append(message.incident.id)
     # The cluster's copy names its ended alerts too, so it leaves nothing for the own copy to say.
     assert sent_ids == [sent_ids[0]] * (1 if ended_names and not is_own_first else message_count)
+
+
+def test_page_that_a_brief_leader_could_not_deliver_is_sent_by_its_successor():
+    problems = {ALL_DOWN: Problem(StatusAlert.new("critical", *ALL_DOWN, "bad", "look"), ALL_DOWN)}
+
+    def lead_without_delivering(stored, seconds, *, is_lasting):
+        now = START.advanced_by(seconds.start)
+        tracker = IncidentTracker((), "example", lambda: 1, now)
+        tracker.start((), now)
+        tracker.set_stored_incidents(stored)
+        for now in map(START.advanced_by, seconds):
+            tracker.update(
+                problems, now, is_leader=True, can_send=True, has_lasting_leader=is_lasting
+            )
+        return tracker.last_stored, [message.state for _, message in tracker.due(now, None)]
+
+    stored, undelivered = lead_without_delivering((), range(13), is_lasting=False)
+    assert undelivered == ["firing"]
+    _, due = lead_without_delivering(stored, range(13, 70), is_lasting=True)
+    assert due == ["firing"]

@@ -174,3 +174,16 @@ def test_commit_that_a_write_awaits_is_not_throttled() -> None:
         (commit,) = store.propose_decisions((), now)
         now = now.advanced_by(1.0)
         store.on_committed(commit.ticket, StoredState(), now)
+
+
+def test_retry_of_a_failed_commit_stores_the_intent_before_the_write() -> None:
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
+    sim.vote_all("up")
+    sim.wait(20)
+    # The result of the write would store the RRset again, and so hide an empty retry.
+    sim.holds_writes = True
+    sim.commit_errors.append("the disk is full")
+    sim.vote_all({B: "down"})
+    assert sim.state.checkpoint.owned[RRsetKey(WWW, "A")].intended is None
+    sim.wait(10)
+    assert sim.state.checkpoint.owned[RRsetKey(WWW, "A")].intended == (A,)
