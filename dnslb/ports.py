@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Protocol, TypeVar
 
 from dnslb.api.alert_kinds import Kind, PeerKind
@@ -27,7 +28,7 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
-from dnslb.model.votes.availability import Timelines
+from dnslb.model.votes.availability import HealthHistory
 from dnslb.model.votes.health import Report
 
 T_co = TypeVar("T_co", covariant=True)
@@ -161,23 +162,33 @@ class Archive(Protocol):
     there is no history raises `HistoryUnavailable`.
     """
 
+    damage: dict[Path, str]
+    """The files in which this object's queries skipped something, each with the first reason."""
+
+    def for_query(self) -> Archive:
+        """Return an archive of the same journal, whose `damage` starts empty."""
+
     def status_at(self, wall: float) -> tuple[Status, Now]:
         """Return the status at a past time, and that instant on all three clocks."""
 
     def oldest_time(self) -> float:
         """Return the earliest time for which there is history, or infinity if there is none."""
 
-    def events(self, since_wall: float) -> Iterator[LogEntry]:
-        """Yield the event log entries since ``since_wall``, oldest first."""
+    def events(
+        self, since_wall: float, until_wall: float = ..., kinds: Collection[str] = ()
+    ) -> Iterator[LogEntry]:
+        """Yield a period's event log entries of these kinds, or of all, oldest first."""
 
-    def changes(self, since_wall: float) -> list[ChangeView]:
-        """Return the DNS changes decided or finished since ``since_wall``, newest first.
+    def changes(
+        self, since_wall: float, until_wall: float = ..., count_max: int | None = None
+    ) -> list[ChangeView]:
+        """Return the DNS changes that were in progress within a period, newest first.
 
-        Each change is in its latest state.
+        Each change is in its latest state. ``count_max`` selects the newest applied ones.
         """
 
-    def timelines(self, since_wall: float) -> Timelines:
-        """Return the health state transitions of endpoints and load balancers, oldest first."""
+    def health(self, since_wall: float) -> HealthHistory:
+        """Return the health timelines, drains and withdrawals since ``since_wall``."""
 
     def runs(self, since_wall: float) -> list[tuple[float, float | None]]:
         """Return the (start, end) of each run of dnslb, oldest first; end is None if running."""

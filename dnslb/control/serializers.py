@@ -24,7 +24,6 @@ from dnslb.control.alert_facts import alert_message_with_facts, incident_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
-from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS_TEXT
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
@@ -345,12 +344,11 @@ def change_message(change: ChangeView) -> messages.Change:
 
 
 def availability_message(stats: AvailabilityStats) -> messages.Availability:
-    endpoint = Endpoint.from_id(stats.endpoint) if stats.endpoint else None
     withdrawal_s = stats.median_withdrawal_s
     return {
         "lb": stats.lb,
-        "endpoint": None if endpoint is None else endpoint.label,
-        "address": None if endpoint is None else endpoint.address,
+        "endpoint": stats.endpoint.removesuffix(f"={stats.address}") or None,
+        "address": stats.address or None,
         "available": None if stats.uptime_ratio is None else round(stats.uptime_ratio, 6),
         "up_seconds": round(stats.up_s, 3),
         "down_seconds": round(stats.down_s, 3),

@@ -139,6 +139,12 @@ class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _OwnedRow = tuple[str, str, OwnedRRset]
+
+
+class _OwnedPart(msgspec.Struct):
+    owned: list[_OwnedRow]
+
+
 _ROW_CACHE_MAX = 50_000
 
 _encoder = msgspec.json.Encoder(order="deterministic")
@@ -146,6 +152,7 @@ _envelope_decoder = msgspec.json.Decoder(_Envelope)
 _decoder = msgspec.json.Decoder(_StateDocument)
 _owned_row_decoder = msgspec.json.Decoder(_OwnedRow)
 _owned_rows_decoder = msgspec.json.Decoder(list[_OwnedRow])
+_owned_part_decoder = msgspec.json.Decoder(_OwnedPart)
 _format_decoder = msgspec.json.Decoder(_Format)
 
 
@@ -199,6 +206,18 @@ def from_bytes(data: bytes, origin: str, recovery_step: str = FILE_RECOVERY_STEP
         f"pauses and held changes; {recovery_step}"
     )
     return _decode_state(data, origin, "is damaged", advice)
+
+
+def owned_from_bytes(data: msgspec.Raw) -> dict[RRsetKey, OwnedRRset]:
+    """Decode only the owned records of a state, which is much faster. Raises `StoreError`."""
+    try:
+        envelope = _envelope_decoder.decode(data)
+        if _digest(bytes(envelope.content)) != envelope.digest:
+            raise StoreError("a recorded state is damaged: checksum mismatch")
+        rows = _owned_part_decoder.decode(envelope.content).owned
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise StoreError(f"a recorded state is damaged: {error}") from error
+    return {RRsetKey(name, rtype): rrset for name, rtype, rrset in rows}
 
 
 def from_snapshot(data: bytes, origin: str) -> SavedState:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
-from dnslb.decide.events_and_actions import Committed, StateLoaded
 from dnslb.decide.status.peer_changes import changes_between
-from dnslb.journal.codec.input_codec import EventDecoder, is_cluster_settings
+from dnslb.election.state_codec import owned_from_bytes
+from dnslb.errors import StoreError
+from dnslb.journal.codec.input_codec import is_cluster_settings
 from dnslb.journal.codec.line_format import (
     AnyLine,
     DnsChangeLine,
@@ -16,40 +18,62 @@ from dnslb.journal.codec.line_format import (
     StoredStateLine,
 )
 from dnslb.journal.codec.output_codec import UNFINISHED_CHANGE_STATES
-from dnslb.journal.reader import JournalFile, read_lines
-from dnslb.model.dns.records import Plan, RRsetKey
-from dnslb.model.state.stored_state import Checkpoint
+from dnslb.journal.reader import OnSkip
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import Checkpoint, OwnedRRset
 from dnslb.model.views.status import ChangeView
+from dnslb.model.votes.availability import Withdrawal
+
+CHANGE_LINE_KINDS = ("began", "settings", "change", "state", "log")
+"""The kinds of lines that `ChangeCollector` uses."""
 
 
 class ChangeCollector:
-    """Collects DNS changes from journal files added oldest first.
+    """Collects DNS changes from journal lines added oldest first.
 
     Changes by other instances are inferred from the stored state, which does not record their
-    reasons.
+    reasons. ``unconfirmed_writes`` continues where a collector of earlier files ended.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, unconfirmed_writes: Iterable[ChangeView] = (), *, infers_peer_changes: bool = True
+    ) -> None:
+        self._infers_peer_changes = infers_peer_changes
+        # The owned records according to the current file, whose lines hold only differences.
+        self._owned: dict[RRsetKey, OwnedRRset] = {}
         self._changes_by_id: dict[tuple[str, float], ChangeView] = {}
         self._checkpoint: Checkpoint | None = None
         self._last_line_wall = 0.0
         self._leader = ""
         self._is_behind = self._is_clustered = False
         self._last_values: dict[RRsetKey, tuple[str, ...]] = {}
-        self._in_flight_changes_by_key: dict[RRsetKey, ChangeView] = {}
+        self._in_flight_changes_by_key = {change.key: change for change in unconfirmed_writes}
 
     @property
     def list_changes(self) -> list[ChangeView]:
         return [*reversed(self._changes_by_id.values())]
 
-    def add_file(self, file: JournalFile) -> None:
-        reader = EventDecoder(lambda zone, id_: Plan(zone, (), 0))
-        for line in read_lines(file.path, ("began", "settings", "change", "state", "log")):
-            self._add_line(line, reader)
+    @property
+    def unconfirmed_writes(self) -> list[ChangeView]:
+        """The writes that were sent, and whose outcome the lines so far do not show."""
+        return [*self._in_flight_changes_by_key.values()]
 
-    def _add_line(self, line: AnyLine, reader: EventDecoder) -> None:
+    @property
+    def withdrawals(self) -> list[Withdrawal]:
+        """The failed addresses that this instance withdrew."""
+        return [
+            Withdrawal(change.key.name, address, round(change.applied_wall, 3))
+            for change in self._changes_by_id.values()
+            if change.applied_wall is not None
+            if change.cause == "health" and not change.is_from_other_instance
+            for address in sorted({*change.before} - {*change.after})
+        ]
+
+    def add_line(self, line: AnyLine, on_skip: OnSkip) -> None:
         if isinstance(line, LogEntryLine):
             self._last_line_wall = line.wall
+        elif isinstance(line, HeaderLine):
+            self._owned = {}
         match line:
             case HeaderLine(first=True):
                 self._leader = ""
@@ -65,19 +89,28 @@ class ChangeCollector:
                 self._track_write(change)
             case StoredStateLine(at=now):
                 self._last_line_wall = now.wall
-                event = reader.try_decode(line)
-                if isinstance(event, StateLoaded | Committed):
-                    checkpoint = event.state.checkpoint
-                    # A cluster member starts from its stored state, which may be older than what it
-                    # had already seen. Ignore that state until the member has found a leader.
-                    if self._checkpoint is None or not (self._is_behind and self._is_clustered):
-                        self._add_checkpoint(checkpoint, now.wall, isinstance(event, StateLoaded))
+                try:
+                    self._add_state(line)
+                except StoreError as error:
+                    on_skip(str(error))
             case _:
                 pass
 
+    def _add_state(self, line: StoredStateLine) -> None:
+        updates = owned_from_bytes(line.state)
+        self._owned = dict(self._owned)
+        for key in (*line.gone, *updates):
+            self._owned.pop(key, None)
+        self._owned.update(updates)
+        # A cluster member starts from its stored state, which may be older than what it had
+        # already seen. Ignore that state until the member has found a leader.
+        is_first_state = self._checkpoint is None and not self._in_flight_changes_by_key
+        if is_first_state or not (self._is_behind and self._is_clustered):
+            self._add_checkpoint(Checkpoint(self._owned), line.at.wall, line.ticket is None)
+
     def _add_checkpoint(self, checkpoint: Checkpoint, at_wall: float, is_from_peer: bool) -> None:
         self._resolve_in_flight_writes(checkpoint)
-        if is_from_peer and self._checkpoint is not None:
+        if is_from_peer and self._infers_peer_changes and self._checkpoint is not None:
             reason = "reason not recorded in this journal"
             if self._leader:
                 reason = f"applied by {self._leader}; see that member's journal for the reason"

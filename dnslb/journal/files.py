@@ -1,8 +1,8 @@
 """Creates, rotates, compresses and prunes the files of a journal.
 
 The newest file (such as ``00000007.jsonl``) is appended to; older ones (``00000006.jsonl.gz``) are
-complete. All I/O is blocking, and disk errors raise `OSError`. Corruption loses only the rest of
-the affected file.
+closed, and have a summary (``00000006.summary``). All I/O is blocking, and disk errors raise
+`OSError`.
 """
 
 from __future__ import annotations
@@ -48,12 +48,22 @@ def file_number(path: Path) -> int:
     return int(path.name[:8])
 
 
+def is_closed(path: Path) -> bool:
+    """Return whether a journal file is compressed, and so will not change any more."""
+    return path.suffix == ".gz"
+
+
+def summary_path(path: Path) -> Path:
+    """Return where a journal file's summary is saved. Releases up to 0.6.0 ignore that file."""
+    return path.with_name(f"{file_number(path):08}.summary")
+
+
 def _open_journal_file(path: Path) -> BufferedIOBase | None:
     """Open a file that the writer may have compressed since it was listed; None if it has expired.
 
     The compressed file exists before the original is deleted, so this order cannot miss both.
     """
-    if path.suffix != ".gz":
+    if not is_closed(path):
         with suppress(FileNotFoundError):
             return path.open("rb")
         path = path.with_name(f"{path.name}.gz")
@@ -63,8 +73,8 @@ def _open_journal_file(path: Path) -> BufferedIOBase | None:
         return None
 
 
-def read_raw_lines(path: Path) -> Iterator[bytes]:
-    """Yield the complete lines of a listed file, skipping a partly written last line.
+def read_raw_lines(path: Path, *, include_partial: bool = False) -> Iterator[bytes]:
+    """Yield the lines of a listed file; a partly written last one only with ``include_partial``.
 
     A file that has expired since it was listed yields nothing. Raises `CorruptLine` when the rest
     of the file cannot be decompressed.
@@ -74,7 +84,7 @@ def read_raw_lines(path: Path) -> Iterator[bytes]:
     with file:
         try:
             for line in file:
-                if line.endswith(b"\n"):
+                if include_partial or line.endswith(b"\n"):
                     yield line
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise CorruptLine(str(error)) from error
@@ -116,7 +126,7 @@ class JournalFileWriter:
             self._current_path = path
             self._write_queue.clear()
         for older_file in older_files:
-            if older_file.suffix != ".gz":
+            if not is_closed(older_file):
                 _compress_file(older_file)
         self._prune_old_files(now_wall)
 
@@ -142,7 +152,11 @@ class JournalFileWriter:
     def _prune_old_files(self, now_wall: float) -> None:
         files = list_journal_files(self._directory)[:-1]
         file_stats = {path: path.stat() for path in files}
-        total_bytes = sum(stat.st_size for stat in file_stats.values())
+        # An older release deletes a file without its summary.
+        for orphan in {*self._directory.glob("*.summary")} - {*map(summary_path, files)}:
+            orphan.unlink(missing_ok=True)
+        sizes = {path: file_stats[path].st_size + _summary_bytes(path) for path in files}
+        total_bytes = sum(sizes.values())
         fs_stats = os.statvfs(self._directory)
         bytes_max = min(self._bytes_max, DISK_SHARE_MAX * fs_stats.f_blocks * fs_stats.f_frsize)
         # After a reboot the clock may be years ahead, so measure ages from the newest file.
@@ -150,28 +164,40 @@ class JournalFileWriter:
         for path in files:
             if total_bytes <= bytes_max and file_stats[path].st_mtime >= now_wall - self._age_s_max:
                 break
-            path.unlink()
-            total_bytes -= file_stats[path].st_size
+            _delete_file(path)
+            total_bytes -= sizes[path]
 
     def _free_disk_space(self) -> None:
         """Delete the oldest files until enough disk space is free, or raise `OSError`.
 
         The state file may be on the same disk, and DNS updates stop if it cannot be written.
         """
-        older_files = list_journal_files(self._directory)[:-1]
         while not self._has_disk_space():
+            older_files = list_journal_files(self._directory)[:-1]
             if not older_files:
                 message = (
                     "the disk is almost full, and dnslb reserves the remaining space for saving "
                     "its state"
                 )
                 raise OSError(errno.ENOSPC, message)
-            older_files.pop(0).unlink()
+            _delete_file(older_files[0])
 
     def _has_disk_space(self) -> bool:
         fs_stats = os.statvfs(self._directory)
         free_bytes_min = min(FREE_BYTES_MIN, FREE_SHARE_MIN * fs_stats.f_blocks * fs_stats.f_frsize)
         return fs_stats.f_bavail * fs_stats.f_frsize >= free_bytes_min
+
+
+def _summary_bytes(path: Path) -> int:
+    try:
+        return summary_path(path).stat().st_size
+    except FileNotFoundError:
+        return 0
+
+
+def _delete_file(path: Path) -> None:
+    summary_path(path).unlink(missing_ok=True)
+    path.unlink()
 
 
 def _compress_file(path: Path) -> None:

@@ -1,22 +1,27 @@
-"""Reads the health history of endpoints and load balancers from a journal. Uses blocking file I/O.
+"""Derives the health and drain history of endpoints and load balancers from a journal. No I/O.
 
-Periods in which dnslb was not running have no state.
+`HealthChangeCollector` reduces one file to its changes, and `TimelineBuilder` joins those of
+consecutive files. Periods in which dnslb was not running have no state.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 
+import msgspec
+
+from dnslb.errors import InvalidValue
 from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
-    InputLine,
+    EndpointLine,
     LoadBalancerLine,
     LoadBalancerRemovedLine,
 )
-from dnslb.journal.reader import JournalFile, read_lines
+from dnslb.journal.reader import OnSkip
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.views.status import LoadBalancerState
-from dnslb.model.votes.availability import StateTransition, Timelines
+from dnslb.model.votes.availability import DrainPeriod, StateTransition, Timelines
 from dnslb.model.votes.health import VerdictState
 
 _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
@@ -27,76 +32,152 @@ _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
 }
 
 
-class TimelineReader:
-    """Builds health timelines since ``since_wall`` from journal files added oldest first."""
+class HealthChange(msgspec.Struct, array_like=True, gc=False):
+    """A new health state of an endpoint or a load balancer, or the start or end of a drain."""
+
+    wall: float
+    lb: str
+    """The load balancer; "" if lines are missing here, which ends all timelines."""
+    endpoint_id: str = ""
+    """The endpoint; "" for the load balancer as a whole."""
+    state: VerdictState | None = None
+    """None if it is no longer monitored."""
+    since_wall: float = 0.0
+    """When the state began, which may be before the file."""
+    is_drained: bool = False
+
+
+class HealthChangeCollector:
+    """Collects the health changes in the lines of one file."""
+
+    def __init__(self, on_skip: OnSkip) -> None:
+        self.changes: list[HealthChange] = []
+        self._on_skip = on_skip
+        self._latest_by_lb: dict[str, dict[str, HealthChange]] = {}
+        self._valid_ids: set[str] = set()
+
+    def add_line(self, line: AnyLine, last_step_wall: float) -> None:
+        match line:
+            case LoadBalancerLine(wall=wall, name=name):
+                self._add(HealthChange(wall, name, "", _HEALTH_BY_LB_STATE[line.state], wall))
+                for endpoint in line.endpoints:
+                    self._add_endpoint(wall, name, endpoint)
+                self._remove(wall, name, line.gone)
+            case LoadBalancerRemovedLine(wall=wall, name=name):
+                self._remove(wall, name, [*self._latest_by_lb.get(name, ())])
+            case CorruptionMarker() if self._latest_by_lb or not self.changes:
+                self._latest_by_lb.clear()
+                self.changes.append(HealthChange(last_step_wall, ""))
+            case _:
+                pass
+
+    def _add_endpoint(self, wall: float, lb: str, line: EndpointLine) -> None:
+        if line.id not in self._valid_ids:
+            try:
+                Endpoint.from_id(line.id)
+            except InvalidValue as error:
+                self._on_skip(str(error))
+                return
+            self._valid_ids.add(line.id)
+        # A drained address counts as healthy while it is the last resort, and a cordoned node has
+        # no override.
+        has_drain = line.override is not None and line.override.kind == "drain"
+        is_drained = has_drain or line.counts_as == "drained"
+        self._add(HealthChange(wall, lb, line.id, line.state, line.since_wall, is_drained))
+
+    def _remove(self, wall: float, lb: str, endpoint_ids: Iterable[str]) -> None:
+        for endpoint_id in endpoint_ids:
+            if endpoint_id in self._latest_by_lb[lb]:
+                self._add(HealthChange(wall, lb, endpoint_id, None, wall))
+
+    def _add(self, change: HealthChange) -> None:
+        latest_by_endpoint = self._latest_by_lb.setdefault(change.lb, {})
+        latest = latest_by_endpoint.get(change.endpoint_id)
+        if latest is None or (latest.state, latest.is_drained) != (change.state, change.is_drained):
+            # Further digits would only enlarge the responses to other members.
+            change.wall = round(change.wall, 3)
+            change.since_wall = round(change.since_wall, 3)
+            latest_by_endpoint[change.endpoint_id] = change
+            self.changes.append(change)
+
+
+class TimelineBuilder:
+    """Builds the timelines since ``since_wall`` from health changes added oldest first."""
 
     def __init__(self, since_wall: float) -> None:
         self.timelines_by_lb: Timelines = {}
         self._since_wall = since_wall
-        self._run_id = ""
+        # The timelines that have a state at present, by load balancer and endpoint id.
+        self._open_timelines: dict[tuple[str, str], list[StateTransition]] = {}
+        self._drain_starts: dict[tuple[str, str], float] = {}
+        self._ended_drains: list[DrainPeriod] = []
         self._last_step_wall = since_wall
 
-    def add_file(self, file: JournalFile) -> None:
-        if file.header.run != self._run_id:
-            self.close_timelines()
-            self._run_id = file.header.run
-        for timeline in self._all_timelines() if file.header.jumped_s else ():
-            _shift_transitions(timeline, file.header.jumped_s)
-        for journal_line in read_lines(file.path, ("lb", "lb-gone"), include_last_step=True):
-            self._add_line(journal_line)
+    @property
+    def drains(self) -> list[DrainPeriod]:
+        active = (DrainPeriod(*key, wall, None) for key, wall in self._drain_starts.items())
+        return [*self._ended_drains, *active]
 
-    def _add_line(self, line: AnyLine) -> None:
-        match line:
-            case InputLine():
-                self._last_step_wall = line.at.wall
-            case CorruptionMarker():
+    def add_file(self, changes: Iterable[HealthChange], last_step_wall: float | None) -> None:
+        for change in changes:
+            if change.lb:
+                self._add_change(change)
+            else:
+                self._last_step_wall = max(self._last_step_wall, change.wall)
                 self.close_timelines()
-            case LoadBalancerLine():
-                self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
-                for ep_line in line.endpoints:
-                    # A failure dates from its address's, which may be older than this state.
-                    has_timeline = ep_line.id in self.timelines_by_lb[line.name]
-                    has_failed = has_timeline and ep_line.state == "down"
-                    at_wall = line.wall if has_failed else ep_line.since_wall
-                    self._add_transition(line.name, ep_line.id, ep_line.state, at_wall)
-                for endpoint_id in line.gone:
-                    if endpoint_id in self.timelines_by_lb[line.name]:
-                        self._add_transition(line.name, endpoint_id, None, line.wall)
-            case LoadBalancerRemovedLine(wall=at_wall, name=name):
-                for endpoint_id in self.timelines_by_lb.get(name, ()):
-                    self._add_transition(name, endpoint_id, None, at_wall)
-            case _:
-                pass
+        self._last_step_wall = last_step_wall or self._last_step_wall
 
-    def _add_transition(
-        self, lb: str, endpoint: str, state: VerdictState | None, at_wall: float
-    ) -> None:
-        timeline = self.timelines_by_lb.setdefault(lb, {}).setdefault(endpoint, [])
-        if state == (timeline[-1].state if timeline else None):
+    def _add_change(self, change: HealthChange) -> None:
+        key = change.lb, change.endpoint_id
+        if change.is_drained:
+            self._drain_starts.setdefault(key, max(change.wall, self._since_wall))
+        elif key in self._drain_starts:
+            self._end_drain(key, change.wall)
+        timeline = self.timelines_by_lb.setdefault(change.lb, {}).setdefault(change.endpoint_id, [])
+        if not timeline:
+            at_wall = max(change.since_wall, self._since_wall)
+        elif change.state == timeline[-1].state:
             return
-        at_wall = max(at_wall, timeline[-1].wall if timeline else self._since_wall)
-        # Drop the previous state if it had zero duration or ended before the requested period.
-        if timeline and timeline[-1].wall == at_wall:
-            timeline.pop()
-        timeline.append(StateTransition(at_wall, state))
+        else:
+            # A failure dates from its address's, which may be older than this state.
+            at_wall = change.wall if change.state == "down" else change.since_wall
+            # Drop the previous state if it had zero duration or ended before the requested period.
+            if at_wall <= timeline[-1].wall:
+                at_wall = timeline.pop().wall
+        timeline.append(StateTransition(at_wall, change.state))
+        if change.state is None:
+            self._open_timelines.pop(key, None)
+        else:
+            self._open_timelines[key] = timeline
+
+    def _end_drain(self, key: tuple[str, str], end_wall: float) -> None:
+        start_wall = self._drain_starts.pop(key)
+        if start_wall < end_wall:
+            self._ended_drains.append(DrainPeriod(*key, start_wall, end_wall))
 
     def close_timelines(self) -> None:
-        """End all timelines at the last recorded step; the state after it is unknown."""
-        for timeline in self._all_timelines():
-            if timeline and timeline[-1].state is not None:
-                timeline.append(StateTransition(max(self._last_step_wall, timeline[-1].wall), None))
+        """End all timelines and drains at the last recorded step; what follows is unknown."""
+        for timeline in self._open_timelines.values():
+            timeline.append(StateTransition(max(self._last_step_wall, timeline[-1].wall), None))
+        self._open_timelines.clear()
+        for key in [*self._drain_starts]:
+            self._end_drain(key, self._last_step_wall)
 
-    def _all_timelines(self) -> Iterator[list[StateTransition]]:
-        for timelines_by_endpoint in self.timelines_by_lb.values():
-            yield from timelines_by_endpoint.values()
+    def shift(self, offset_s: float) -> None:
+        """Shift the open timelines by a wall-clock jump, which preserves their durations."""
+        for index, (lb, endpoint_id, start_wall, end_wall) in enumerate(self._ended_drains):
+            timeline = self._open_timelines.get((lb, endpoint_id))
+            if timeline and end_wall and end_wall > timeline[_start_of_last_run(timeline)].wall:
+                drain = DrainPeriod(lb, endpoint_id, start_wall + offset_s, end_wall + offset_s)
+                self._ended_drains[index] = drain
+        self._drain_starts = {key: wall + offset_s for key, wall in self._drain_starts.items()}
+        for timeline in self._open_timelines.values():
+            start = _start_of_last_run(timeline)
+            timeline[start:] = [
+                StateTransition(t.wall + offset_s, t.state) for t in timeline[start:]
+            ]
 
 
-def _shift_transitions(timeline: list[StateTransition], offset_s: float) -> None:
-    """Shift the current run's transitions by the size of a wall-clock jump, which preserves their
-    durations.
-    """
-    for index in reversed(range(len(timeline))):
-        at_wall, state = timeline[index]
-        if state is None:
-            break
-        timeline[index] = StateTransition(at_wall + offset_s, state)
+def _start_of_last_run(timeline: list[StateTransition]) -> int:
+    """Return the index from which a timeline has had a state without interruption."""
+    return next((i + 1 for i in reversed(range(len(timeline))) if timeline[i].state is None), 0)

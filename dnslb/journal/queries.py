@@ -1,13 +1,15 @@
 """Queries the journal for past status, events and DNS changes. Uses blocking file I/O.
 
 A query for a time that the journal does not cover raises `HistoryUnavailable`; it never returns
-data from an earlier or later time instead.
+data from an earlier or later time instead. Damaged lines and files are skipped, and listed in
+`JournalArchive.damage`.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -20,27 +22,45 @@ from dnslb.journal.codec.line_format import (
     LogEntryLine,
     StoredStateLine,
 )
-from dnslb.journal.dns_changes import ChangeCollector
-from dnslb.journal.health_timeline import TimelineReader
-from dnslb.journal.reader import JournalFile, files_since, read_lines, readable_files
+from dnslb.journal.dns_changes import CHANGE_LINE_KINDS, ChangeCollector
+from dnslb.journal.files import file_number
+from dnslb.journal.health_timeline import TimelineBuilder
+from dnslb.journal.reader import (
+    JournalFile,
+    files_since,
+    read_intact_lines,
+    read_lines,
+    readable_files,
+)
 from dnslb.journal.reconstruct import ReconstructedState
+from dnslb.journal.summary import FileSummary, summary_of
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import ChangeView, LogEntry, Status
-from dnslb.model.votes.availability import Timelines
+from dnslb.model.votes.availability import HealthHistory, Withdrawal
 
 _RUNNING_GRACE_S = 1.0
 """dnslb is assumed to have been running for this many seconds after a process's last
 journal entry.
 """
+_LATE_LINE_S_MAX = 60.0
+"""How much older than its file's header a line can be, because it was queued during a rotation."""
 
 
 class JournalArchive:
-    """Read-only queries on the journal in one directory."""
+    """Queries on the journal in one directory."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         # The time since which the journal could not be written, or None if it is up to date.
         self.unwritable_since_wall: float | None = None
+        # The files in which this object's queries skipped something, each with the first reason.
+        self.damage: dict[Path, str] = {}
+
+    def for_query(self) -> JournalArchive:
+        """Return an archive of the same journal, whose `damage` starts empty."""
+        archive = JournalArchive(self.directory)
+        archive.unwritable_since_wall = self.unwritable_since_wall
+        return archive
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
         """Return the status at a past time, and that time on all clocks.
@@ -62,20 +82,24 @@ class JournalArchive:
         if not earlier_files:
             coverage = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
             raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {coverage}")
-        state = ReconstructedState()
-        for line in read_lines(earlier_files[-1].path):
+        path = earlier_files[-1].path
+        on_skip = partial(self._note_damage, path)
+        state = ReconstructedState(on_skip)
+        for line in read_lines(path, on_skip=on_skip):
             if isinstance(line, InputLine) and line.at.wall > wall:
                 break
             if isinstance(line, CorruptionMarker) and wall > state.now.wall:
                 ts = to_time(state.now.wall or earlier_files[-1].header.wall)
-                raise HistoryUnavailable(f"the journal is corrupt after {ts}: {line.why}")
+                raise HistoryUnavailable(
+                    f"the journal is corrupt after {ts}, in {path}: {line.why}"
+                )
             state.apply_line(line)
         else:
             if earlier_files[-1].is_next_unreadable and wall > state.now.wall + _RUNNING_GRACE_S:
                 ts = to_time(state.now.wall)
                 raise HistoryUnavailable(
                     f"no history is available after {ts}, because the next journal file cannot "
-                    "be read"
+                    f"be read (the one after {path})"
                 )
             if earlier_files[-1] is not files[-1]:
                 self._require_recording_at(state, wall, files[len(earlier_files)])
@@ -147,18 +171,42 @@ class JournalArchive:
                     zones.update(rrset.zone for rrset in rrsets)
         return zones
 
-    def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
-        """Return the health timelines of all load balancers and endpoints since ``since_wall``.
+    def health(self, since_wall: float, *, ended: bool = False) -> HealthHistory:
+        """Return the health timelines, drains and withdrawals since ``since_wall``.
 
         Set ``ended`` if dnslb is not running, so that the last known states are not extended to the
         present.
         """
-        reader = TimelineReader(since_wall)
-        for file in files_since(self.directory, since_wall):
-            reader.add_file(file)
-        if ended or self.unwritable_since_wall is not None:
-            reader.close_timelines()
-        return reader.timelines_by_lb
+        builder = TimelineBuilder(since_wall)
+        # A set, because the snapshot at the start of a file repeats the recent changes.
+        withdrawals: set[Withdrawal] = set()
+        unconfirmed_writes: list[ChangeView] = []
+        previous: JournalFile | None = None
+        for file, summary in self._summaries(self._files(since_wall)):
+            if previous is None or not _continues(previous, file):
+                builder.close_timelines()
+            if file.header.jumped_s:
+                builder.shift(file.header.jumped_s)
+            builder.add_file(summary.health_changes, summary.last_step_wall)
+            withdrawals.update(summary.withdrawals)
+            if unconfirmed_writes and file.header.first:
+                collector = self._follow_writes(unconfirmed_writes, file)
+                withdrawals.update(collector.withdrawals)
+                unconfirmed_writes = collector.unconfirmed_writes
+            else:
+                unconfirmed_writes = summary.unconfirmed_writes
+            previous = file
+        is_end_missing = previous is not None and previous.is_next_unreadable
+        if ended or is_end_missing or self.unwritable_since_wall is not None:
+            builder.close_timelines()
+        in_period = sorted(entry for entry in withdrawals if entry.wall >= since_wall)
+        return HealthHistory(builder.timelines_by_lb, builder.drains, in_period)
+
+    def _follow_writes(self, writes: list[ChangeView], file: JournalFile) -> ChangeCollector:
+        """Find the outcome of a killed process's writes in the first file of the next process."""
+        collector = ChangeCollector(writes, infers_peer_changes=False)
+        self._collect_changes(collector, file)
+        return collector
 
     def term_at(self, wall: float) -> int | None:
         """Return the term of the last leader election that dnslb had logged by time ``wall``.
@@ -183,30 +231,83 @@ class JournalArchive:
 
         The last run's end is None.
         """
-        files = files_since(self.directory, since_wall)
+        files = self._files(since_wall)
         runs: list[tuple[float, float | None]] = []
         start_wall = files[0].header.wall if files else 0.0
         for file, next_file in pairwise(files):
             if file.header.run != next_file.header.run:
-                step_lines = read_lines(file.path, ("began",), include_last_step=True)
-                step_times = (line.at.wall for line in step_lines if isinstance(line, InputLine))
-                runs.append((start_wall, max(step_times, default=start_wall)))
+                for _, summary in self._summaries([file]):
+                    runs.append((start_wall, summary.last_step_wall or start_wall))
                 start_wall = next_file.header.wall
         return [*runs, (start_wall, None)] if files else []
 
-    def events(self, since_wall: float) -> Iterator[LogEntry]:
-        """Yield the event log entries since ``since_wall``, oldest first."""
-        for file in files_since(self.directory, since_wall):
-            for line in read_lines(file.path, ("log",)):
-                if isinstance(line, LogEntryLine) and line.wall >= since_wall:
-                    yield LogEntry(line.wall, line.kind, line.message, line.fields)
+    def events(
+        self, since_wall: float, until_wall: float = math.inf, kinds: Collection[str] = ()
+    ) -> Iterator[LogEntry]:
+        """Yield a period's event log entries of these kinds, or of all, oldest first."""
+        for _, summary in self._summaries(self._files(since_wall, until_wall)):
+            for entry in summary.events(kinds):
+                if since_wall <= entry.at_wall <= until_wall:
+                    yield entry
 
-    def changes(self, since_wall: float) -> list[ChangeView]:
-        """Return the DNS changes that were decided or finished since ``since_wall``, newest first.
+    def changes(
+        self, since_wall: float, until_wall: float = math.inf, count_max: int | None = None
+    ) -> list[ChangeView]:
+        """Return the DNS changes that were in progress within a period, newest first.
 
-        Each change appears once, in its latest state.
+        Each change appears once, in its latest state. With ``count_max``, only that many of the
+        newest applied changes are returned, and older files are read only as far as needed.
         """
+        files = self._files(since_wall, until_wall)
+        if count_max is None:
+            return self._changes_in(files, since_wall, until_wall)
+        file_count = 2
+        while True:
+            changes = self._changes_in(files[-file_count:], since_wall, until_wall)
+            applied_changes = [change for change in changes if change.applied_wall is not None]
+            if len(applied_changes) >= count_max or file_count >= len(files):
+                return applied_changes[:count_max]
+            file_count *= 4
+
+    def _changes_in(
+        self, files: list[JournalFile], since_wall: float, until_wall: float
+    ) -> list[ChangeView]:
         collector = ChangeCollector()
-        for file in files_since(self.directory, since_wall):
-            collector.add_file(file)
-        return [change for change in collector.list_changes if change.ended_wall >= since_wall]
+        for file in files:
+            self._collect_changes(collector, file)
+        changes = collector.list_changes
+        return [c for c in changes if c.ended_wall >= since_wall and c.created_wall <= until_wall]
+
+    def _collect_changes(self, collector: ChangeCollector, file: JournalFile) -> None:
+        on_skip = partial(self._note_damage, file.path)
+        try:
+            for line in read_intact_lines(file.path, on_skip, CHANGE_LINE_KINDS):
+                collector.add_line(line, on_skip)
+        except OSError as error:
+            on_skip(error.strerror or str(error))
+
+    def _files(self, since_wall: float, until_wall: float = math.inf) -> list[JournalFile]:
+        files = files_since(self.directory, since_wall, self._note_damage)
+        return [file for file in files if file.header.wall <= until_wall + _LATE_LINE_S_MAX]
+
+    def _summaries(self, files: list[JournalFile]) -> Iterator[tuple[JournalFile, FileSummary]]:
+        for file in files:
+            try:
+                summary = summary_of(file.path)
+            except FileNotFoundError:
+                continue  # It has expired since it was listed.
+            except OSError as error:
+                self._note_damage(file.path, error.strerror or str(error))
+                continue
+            if summary.damage:
+                self._note_damage(file.path, summary.damage)
+            yield file, summary
+
+    def _note_damage(self, path: Path, reason: str) -> None:
+        self.damage.setdefault(path, reason)
+
+
+def _continues(previous: JournalFile, file: JournalFile) -> bool:
+    """Return whether one process wrote both files, and nothing is missing between them."""
+    is_next = file_number(file.path) == file_number(previous.path) + 1
+    return is_next and file.header.run == previous.header.run and not file.header.gap

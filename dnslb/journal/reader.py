@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -13,11 +14,16 @@ from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
     CorruptLine,
+    DnsChangeLine,
     HeaderLine,
+    InputLine,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+    LogEntryLine,
     UnreadableLine,
     from_bytes,
 )
-from dnslb.journal.files import list_journal_files, read_raw_lines
+from dnslb.journal.files import is_closed, list_journal_files, read_raw_lines
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.reading")
@@ -25,6 +31,11 @@ log = logging.getLogger("dnslb.journal.reading")
 
 _PREFIX = b'{"is":"'
 _LINE_END = b"}\n"
+_WALL_MAX = 2.0**37
+"""The limit of a valid time, in the year 6325; RFC 3339 has four digits for the year."""
+
+OnSkip = Callable[[str], None]
+"""Receives the reason why a line was skipped."""
 
 
 class JournalFile(NamedTuple):
@@ -48,59 +59,150 @@ def translate_read_errors() -> Iterator[None]:
 
 def readable_files(directory: Path) -> list[JournalFile]:
     """Return the journal's files, oldest first, skipping those without a readable header."""
+    return files_since(directory, -math.inf)
+
+
+def files_since(
+    directory: Path,
+    since_wall: float,
+    on_unreadable: Callable[[Path, str], None] = lambda path, reason: None,
+) -> list[JournalFile]:
+    """Return the file that was being written at time ``since_wall``, and all later files.
+
+    Files without a readable header are passed to ``on_unreadable`` instead, with the reason.
+    Raises `OSError` if that leaves no file because none can be opened.
+    """
     files: list[JournalFile] = []
+    errors_by_path: dict[Path, Exception] = {}
     for path in list_journal_files(directory):
         try:
-            first_line = next(read_raw_lines(path), None)
-            header = from_bytes(first_line) if first_line else None
-        except UnreadableLine:
+            if (header := _read_header(path)) is not None:
+                files.append(JournalFile(path, header))
+        except (UnreadableLine, OSError) as error:
+            errors_by_path[path] = error
             if files:
                 files[-1] = files[-1]._replace(is_next_unreadable=True)
-            continue
-        if isinstance(header, HeaderLine):
-            files.append(JournalFile(path, header))
+    earlier_count = sum(file.header.wall <= since_wall for file in files)
+    files = files[max(earlier_count - 1, 0) :]
+    for path, read_error in errors_by_path.items():
+        if isinstance(read_error, OSError) and not files:
+            raise read_error
+        if not earlier_count or path > files[0].path:
+            on_unreadable(path, getattr(read_error, "strerror", None) or str(read_error))
     return files
 
 
-def files_since(directory: Path, since_wall: float) -> list[JournalFile]:
-    """Return the file that was being written at time ``since_wall``, and all later files."""
-    files = readable_files(directory)
-    earlier_count = sum(file.header.wall <= since_wall for file in files)
-    return files[max(earlier_count - 1, 0) :]
+def _read_header(path: Path) -> HeaderLine | None:
+    """Return a file's header, or None if nothing was written to it. Raises `UnreadableLine`."""
+    first_line = next(read_raw_lines(path, include_partial=is_closed(path)), None)
+    if first_line is None:
+        return None
+    if not isinstance(header := _decode(first_line), HeaderLine):
+        raise UnreadableLine("the header line is missing")
+    return header
+
+
+def log_skipped_line(reason: str) -> None:
+    log.debug("skipping a journal line: %s", reason)
 
 
 def read_lines(
-    path: Path, line_kinds: tuple[str, ...] = (), *, include_last_step: bool = False
+    path: Path,
+    line_kinds: tuple[str, ...] = (),
+    *,
+    include_last_step: bool = False,
+    on_skip: OnSkip = log_skipped_line,
 ) -> Iterator[AnyLine]:
-    """Yield the decoded lines of a file, ending with `CorruptionMarker` if the rest is unreadable.
+    """Yield the decoded lines of a file, ending with `CorruptionMarker` at a corrupt one.
 
-    ``line_kinds`` selects line kinds. With ``include_last_step``, the file's last event is also
-    yielded, whatever its kind, so that the caller learns when the file ends.
+    This is for readers that rebuild the controller's state, where each line depends on earlier
+    ones. ``line_kinds`` selects line kinds. With ``include_last_step``, the file's last event is
+    also yielded, whatever its kind, so that the caller learns when the file ends.
     """
-    prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in line_kinds)
+    is_wanted = _line_filter(line_kinds)
     last_step_line = b""
     corruption = None
     try:
         for raw_line in read_raw_lines(path):
-            is_wanted = not line_kinds or raw_line.startswith(prefixes)
             if include_last_step and raw_line.find(b',"at":[', 0, 30) > 0:
-                last_step_line = b"" if is_wanted else raw_line
-            if is_wanted or not raw_line.startswith(_PREFIX) or not raw_line.endswith(_LINE_END):
-                yield from _decode_if_supported(raw_line)
+                last_step_line = b"" if is_wanted(raw_line) else raw_line
+            if is_wanted(raw_line):
+                yield from _decode_if_supported(raw_line, on_skip)
     except CorruptLine as error:
         log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
         corruption = CorruptionMarker(str(error))
     if last_step_line:
-        yield from _decode_if_supported(last_step_line)
+        try:
+            yield _decode(last_step_line)
+        except UnreadableLine as error:
+            on_skip(str(error))
     if corruption is not None:
         yield corruption
 
 
-def _decode_if_supported(raw_line: bytes) -> Iterator[AnyLine]:
-    """Yield the decoded line, or nothing if it is from a newer release. Raises `CorruptLine`."""
+def read_intact_lines(
+    path: Path, on_skip: OnSkip, line_kinds: tuple[str, ...] = ()
+) -> Iterator[AnyLine]:
+    """Yield the decoded lines of a file, and continue after a damaged one.
+
+    `CorruptionMarker` replaces a skipped line that may have held a load balancer's status.
+    """
+    raw_lines = read_raw_lines(path, include_partial=is_closed(path))
     try:
-        yield from_bytes(raw_line)
+        for raw_line in filter(_line_filter(line_kinds), raw_lines):
+            try:
+                yield _decode(raw_line)
+            except UnreadableLine as error:
+                on_skip(str(error))
+                if isinstance(error, CorruptLine) or _PREFIX + b"lb" in raw_line:
+                    yield CorruptionMarker(str(error))
+    except CorruptLine as error:
+        on_skip(str(error))
+        yield CorruptionMarker(str(error))
+
+
+def _line_filter(line_kinds: tuple[str, ...]) -> Callable[[bytes], bool]:
+    """Return a test for the lines that are of these kinds, or too damaged to tell."""
+    prefixes = tuple(_PREFIX + f'{kind}"'.encode() for kind in line_kinds) or (b"",)
+    return lambda raw_line: raw_line.startswith(prefixes) or not _is_whole(raw_line)
+
+
+def _is_whole(raw_line: bytes) -> bool:
+    # A line that was cut off is followed directly by the next one.
+    return raw_line.rfind(_PREFIX) == 0 and raw_line.endswith(_LINE_END)
+
+
+def _decode_if_supported(raw_line: bytes, on_skip: OnSkip) -> Iterator[AnyLine]:
+    """Yield the decoded line, unless its content is invalid or too new. Raises `CorruptLine`."""
+    try:
+        yield _decode(raw_line)
     except CorruptLine:
         raise
     except UnreadableLine as error:
-        log.debug("skipping a journal line: %s", error)
+        on_skip(str(error))
+
+
+def _decode(raw_line: bytes) -> AnyLine:
+    """Decode a line and check its times. Raises `UnreadableLine`."""
+    line = from_bytes(raw_line)
+    for seconds in _times_in(line):
+        if seconds is not None and not 0 <= seconds < _WALL_MAX:
+            raise UnreadableLine("invalid journal line: a time is out of range")
+    return line
+
+
+def _times_in(line: AnyLine) -> tuple[float | None, ...]:
+    match line:
+        case InputLine():
+            return (line.at.wall,)
+        case LogEntryLine() | LoadBalancerRemovedLine():
+            return (line.wall,)
+        case LoadBalancerLine():
+            return line.wall, *(abs(endpoint.since_wall) for endpoint in line.endpoints)
+        case DnsChangeLine(change=change):
+            progress = change.created_wall, change.applied_wall, change.published_wall
+            return *progress, change.not_before_wall, change.ttl_before
+        case HeaderLine():
+            return line.wall, abs(line.jumped_s)
+        case _:
+            return ()

@@ -19,6 +19,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder
+from dnslb.journal.reader import OnSkip, log_skipped_line
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
@@ -45,7 +46,8 @@ CHANGES_MAX = 1000
 class ReconstructedState:
     """The controller's inputs and status at one point in a journal, built line by line."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_skip: OnSkip = log_skipped_line) -> None:
+        self._on_skip = on_skip
         # The time of the last event.
         self.now = Now(0.0, 0.0, 0.0)
         # The id of the process that wrote the lines.
@@ -113,7 +115,7 @@ class ReconstructedState:
 
     def _add_event(self, line: line_format.AnyLine) -> None:
         old_checkpoint = self.stored_state.checkpoint
-        match self._event_reader.try_decode(line):
+        match self._event_reader.try_decode(line, self._on_skip):
             case SettingsChanged(settings):
                 self.settings = settings
             case LeaseChanged(lease):

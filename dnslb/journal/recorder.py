@@ -22,8 +22,9 @@ from dnslb.decide.events_and_actions import Action, Event, PassSteps
 from dnslb.journal.codec.line_format import FORMAT_VERSION, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.codec.output_codec import encode_log_entry
 from dnslb.journal.codec.step_encoder import StepEncoder
-from dnslb.journal.files import JournalFileWriter
+from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
+from dnslb.journal.summary import needs_summary, summary_of
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry, Status
 from dnslb.net.clock import Clock, mono_s, next_tick
@@ -50,6 +51,8 @@ ROTATION_SIZE_FACTOR = 4
 """A file is rotated when it reaches this multiple of the size of its initial snapshot."""
 FINAL_FLUSH_S_MAX = 1.0
 CLOCK_JUMP_S_MIN = 1.0
+SUMMARY_PAUSE_S = 1.0
+"""The pause before each summary, which spreads the work when many files have none."""
 
 
 class _ControllerStep(NamedTuple):
@@ -113,6 +116,7 @@ class JournalRecorder:
         self._run_id = ""
         self._queue: deque[_ControllerStep | LogEntry] = deque()
         self._not_empty_event = trio.Event()
+        self._rotated_event = trio.Event()
         self._has_gap = False
         self._wall_offset_s = 0.0
         self._step_encoder = StepEncoder()
@@ -149,6 +153,27 @@ class JournalRecorder:
 
     async def run(self) -> None:
         """Write the journal until cancelled, then flush the remaining entries."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._summarize_closed_files)
+            await self._write_files()
+
+    async def _summarize_closed_files(self) -> None:
+        """After each rotation, summarize the files that have no summary, newest first."""
+        while True:
+            await self._rotated_event.wait()
+            self._rotated_event = trio.Event()
+            for path in await trio.to_thread.run_sync(self._unsummarized, abandon_on_cancel=True):
+                await trio.sleep(SUMMARY_PAUSE_S)
+                await self._wait_for_next_write()
+                await trio.to_thread.run_sync(_summarize, path, abandon_on_cancel=True)
+
+    def _unsummarized(self) -> list[Path]:
+        try:
+            return [*filter(needs_summary, reversed(list_journal_files(self._directory)))]
+        except OSError:
+            return []  # The writer raises an alert for an unusable directory.
+
+    async def _write_files(self) -> None:
         now = self._clock.now()
         self._run_id = f"{self._instance_id}@{now.wall:.3f}"
         self._wall_offset_s = now.wall - now.mono
@@ -156,6 +181,7 @@ class JournalRecorder:
         while True:
             try:
                 await self._start_file(is_first_file=is_first_file)
+                self._rotated_event.set()
                 self._alerts.clear(Kind.JOURNAL)
                 self.archive.unwritable_since_wall = None
                 await self._write_until_rotation()
@@ -267,3 +293,15 @@ class JournalRecorder:
                 yield encode_log_entry(item, is_controller=False)
             else:
                 yield from self._step_encoder.encode(*item)
+
+
+def _summarize(path: Path) -> None:
+    """Save a file's summary, and log any damage that this reveals."""
+    try:
+        damage = summary_of(path).damage
+    except FileNotFoundError:
+        return  # It has expired since it was listed.
+    except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
+        damage = str(error)
+    if damage:
+        log.warning("the history has a gap, because part of %s is unreadable: %s", path, damage)

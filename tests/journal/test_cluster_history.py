@@ -12,7 +12,7 @@ import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
-from dnslb.control.history.availability import compute_availability, merge_timelines
+from dnslb.control.history.availability import merge_health, merge_timelines
 from dnslb.control.history.merge import (
     MemberChanges,
     MemberEvents,
@@ -26,6 +26,7 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
+from dnslb.model.votes.availability import HealthHistory
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles import operations
 from tests.journal.recorded import attach_recorder
@@ -286,7 +287,7 @@ def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
         "a.org@in": known_timelines,
         "b.org": unknown_timelines,
     }
-    assert [row.lb for row in compute_availability([timelines_by_lb], [], 9.0)] == [
+    assert [row.lb for row in merge_health([HealthHistory(timelines_by_lb)], 9.0)] == [
         "a.org",
         "a.org@in",
         "b.org",

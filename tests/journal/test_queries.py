@@ -13,9 +13,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.control.history.availability import compute_availability
+from dnslb.control.history.availability import merge_health, summarize_health
 from dnslb.control.history.queries import HistoryQueries
-from dnslb.control.serializers import change_message
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import (
     EndpointsDiscovered,
@@ -64,9 +63,8 @@ def start_sim(directory, previous_sim: ControllerSim | None = None) -> Controlle
 def read_availability(
     directory: Path, sim: ControllerSim, since_wall: float = 0.0
 ) -> list[AvailabilityStats]:
-    archive = JournalArchive(directory)
-    changes = [change_message(change) for change in archive.changes(since_wall)]
-    return [*compute_availability([archive.timelines(since_wall)], changes, sim.now.wall)]
+    records = merge_health([JournalArchive(directory).health(since_wall)], sim.now.wall)
+    return [summarize_health(record, sim.now.wall) for record in records]
 
 
 def history_queries_for(
@@ -492,8 +490,8 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     assert explanation["endpoints"][2]["override"]["by"] == "kim"
     assert len(archive.changes(0)) == 4
     assert len(list(archive.events(0))) > 10
-    timelines_by_lb = archive.timelines(0, ended=True)
-    assert [*compute_availability([timelines_by_lb], [], 2e9)][2].outages == 1
+    records = [*merge_health([archive.health(0, ended=True)], 2e9)]
+    assert summarize_health(records[2], 2e9).outages == 1
 
 
 def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:
@@ -531,6 +529,6 @@ def test_unknown_health_within_a_failure_is_not_downtime(tmp_path) -> None:
         sim.vote_all({"192.0.2.2": vote})
         sim.wait(10)
     endpoint_id = sim.settings.by_name[NAME].endpoints[1].id
-    timeline = JournalArchive(tmp_path).timelines(0.0)[NAME][endpoint_id]
+    timeline = JournalArchive(tmp_path).health(0.0).timelines[NAME][endpoint_id]
     transitions = [(entry.wall - failed_wall, entry.state) for entry in timeline[-3:]]
     assert transitions == [(0, "down"), (10, "unknown"), (20, "down")]

@@ -56,7 +56,7 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
         for lb in status.loadbalancers.values():
             assert why_message(status, lb, now)["name"] == lb.name
     assert archive.changes(0)
-    assert archive.timelines(0)
+    assert archive.health(0).timelines
     assert all(step.actual == step.recorded for step in replay_journal(tmp_path))
     assert (
         simulate_outage(archive.state_at(wall_times[0]), wall_times[0], ["agent:a1"]).changes == []

@@ -7,34 +7,79 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from operator import itemgetter
 from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.control.history.merge import CLOCK_SKEW_S_MAX, is_applied_by_peer
 from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
-from dnslb.model.votes.availability import AvailabilityStats, StateTransition, Timelines
+from dnslb.model.votes.availability import (
+    AvailabilityStats,
+    DrainPeriod,
+    HealthHistory,
+    StateTransition,
+    Timelines,
+    Withdrawal,
+)
 from dnslb.model.votes.health import VerdictState
 
+_RANK_BY_STATE = {"up": 0, "down": 0, "unknown": 1, None: 2}
+"""A merged timeline follows the first member whose state has the lowest rank."""
 
-def compute_availability(
-    timelines: Sequence[Timelines], changes: Iterable[messages.Change], until_wall: float
-) -> Iterator[AvailabilityStats]:
-    """Yield the availability of each load balancer, followed by that of its endpoints.
 
-    ``timelines`` holds each member's health timelines, starting with this member's.
+class HealthRecord(NamedTuple):
+    """The history of one endpoint or load balancer, merged from all members."""
+
+    lb: str
+    endpoint_id: str
+    """The endpoint's id, or "" for the load balancer as a whole."""
+    address: str
+    """The endpoint's address, or "" for the load balancer as a whole."""
+    transitions: Sequence[StateTransition]
+    drains: Sequence[tuple[float, float]]
+    """The start and end of each drain, in order and without overlap."""
+    withdrawal_times: Sequence[float]
+    """When the address was withdrawn from this name because it had failed, oldest first."""
+
+
+def merge_health(histories: Sequence[HealthHistory], until_wall: float) -> Iterator[HealthRecord]:
+    """Yield the record of each load balancer, followed by those of its endpoints.
+
+    ``histories`` holds each member's history, starting with this member's.
     """
-    withdrawal_times_by_lb = _withdrawal_times(changes)
+    timelines = [history.timelines for history in histories]
+    withdrawal_times = group_pairs(
+        ((lb, address), wall) for history in histories for lb, address, wall in history.withdrawals
+    )
+    drains = group_pairs(
+        ((drain.lb, drain.endpoint_id), drain) for history in histories for drain in history.drains
+    )
+    address_of = cache(lambda id_: Endpoint.from_id(id_).address if id_ else "")
     for lb in _names_without_aliases(timelines):
         lb_timelines = [by_lb[lb] for by_lb in timelines if lb in by_lb]
         for id_ in _unique_keys(lb_timelines):
             candidates = [by_endpoint[id_] for by_endpoint in lb_timelines if id_ in by_endpoint]
             transitions = candidates[0] if len(candidates) == 1 else merge_timelines(candidates)
-            withdrawal_times: Sequence[float] = ()
-            if id_ and lb in withdrawal_times_by_lb:
-                withdrawal_times = withdrawal_times_by_lb[lb].get(Endpoint.from_id(id_).address, ())
-            yield _summarize_timeline(lb, id_, transitions, sorted(withdrawal_times), until_wall)
+            address = address_of(id_)
+            periods = _merge_drains(drains.get((lb, id_), ()), until_wall)
+            times = sorted(withdrawal_times.get((lb, address), ()))
+            yield HealthRecord(lb, id_, address, transitions, periods, times)
+
+
+def _merge_drains(drains: Iterable[DrainPeriod], until_wall: float) -> list[tuple[float, float]]:
+    """Return the periods in which any member recorded a drain."""
+    periods: list[tuple[float, float]] = []
+    for drain in sorted(drains, key=lambda drain: drain.start_wall):
+        end_wall = until_wall if drain.end_wall is None else min(drain.end_wall, until_wall)
+        if periods and drain.start_wall <= periods[-1][1]:
+            periods[-1] = periods[-1][0], max(periods[-1][1], end_wall)
+        elif drain.start_wall < end_wall:
+            periods.append((drain.start_wall, end_wall))
+    return periods
 
 
 def _names_without_aliases(timelines: Sequence[Timelines]) -> list[str]:
@@ -76,21 +121,26 @@ def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[Stat
     for segment in _iter_segments(timelines):
         if len(segments) > 1 and _is_spurious_transition(segments[-2], segments[-1], segment):
             segments.pop()
-        elif not segments or segments[-1].state != segment.state:
+        else:
             segments.append(segment)
     return [StateTransition(segment.start_wall, segment.state) for segment in segments]
 
 
 def _iter_segments(timelines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
+    """Yield a segment whenever the merged state changes."""
     states: list[VerdictState | None] = [None] * len(timelines)
-    transitions = (
+    ranks = [_RANK_BY_STATE[None]] * len(timelines)
+    transitions = [
         (wall, index, state) for index, line in enumerate(timelines) for wall, state in line
-    )
-    for at_wall, member_index, state in sorted(transitions, key=lambda transition: transition[0]):
+    ]
+    segment = None
+    for at_wall, member_index, state in sorted(transitions, key=itemgetter(0)):
         states[member_index] = state
-        known_indexes = [i for i, state in enumerate(states) if state in ("up", "down")]
-        seen = known_indexes or [i for i, state in enumerate(states) if state is not None]
-        yield _Segment(at_wall, seen[0], states[seen[0]]) if seen else _Segment(at_wall, -1, None)
+        ranks[member_index] = _RANK_BY_STATE[state]
+        best = ranks.index(min(ranks))
+        if segment is None or segment.state != states[best]:
+            segment = _Segment(at_wall, -1 if states[best] is None else best, states[best])
+            yield segment
 
 
 def _is_spurious_transition(prev: _Segment, middle: _Segment, next_segment: _Segment) -> bool:
@@ -105,20 +155,12 @@ def _is_spurious_transition(prev: _Segment, middle: _Segment, next_segment: _Seg
     return is_short and is_revert and len({prev.member, middle.member, next_segment.member}) > 1
 
 
-def _summarize_timeline(
-    lb: str,
-    endpoint_id: str,
-    transitions: Sequence[StateTransition],
-    withdrawal_times: Sequence[float],
-    until_wall: float,
-) -> AvailabilityStats:
-    """Sum up a timeline into availability figures.
-
-    ``withdrawal_times`` lists when the endpoint's address was withdrawn from DNS, oldest first.
-    """
-    stats = AvailabilityStats(lb, endpoint_id)
+def summarize_health(record: HealthRecord, until_wall: float) -> AvailabilityStats:
+    """Sum up a record into availability figures."""
+    stats = AvailabilityStats(record.lb, record.endpoint_id, record.address)
+    withdrawal_times = record.withdrawal_times
     index = 0
-    for at_wall, state in (*transitions, StateTransition(until_wall, None)):
+    for at_wall, state in (*record.transitions, StateTransition(until_wall, None)):
         # Count a withdrawal that slightly precedes an outage as part of that outage. The leader may
         # have noticed the failure earlier than the member that recorded this timeline.
         cutoff_wall = at_wall if stats.outage_since is not None else at_wall - CLOCK_SKEW_S_MAX
@@ -130,12 +172,11 @@ def _summarize_timeline(
     return stats
 
 
-def _withdrawal_times(changes: Iterable[messages.Change]) -> dict[str, dict[str, list[float]]]:
-    """Return the times at which failed addresses were withdrawn from DNS, by name and address."""
-    times_by_name: dict[str, dict[str, list[float]]] = {}
-    for change in changes:
-        if change["applied_at"] and change["cause"] == "health" and not is_applied_by_peer(change):
-            for address in {*change["before"]} - {*change["after"]}:
-                times = times_by_name.setdefault(change["name"], {}).setdefault(address, [])
-                times.append(from_time(change["applied_at"]))
-    return times_by_name
+def withdrawals_in(changes: Iterable[messages.Change]) -> list[Withdrawal]:
+    """Return the withdrawals among the changes that a member of 0.6.0 or earlier reports."""
+    return [
+        Withdrawal(change["name"], address, from_time(change["applied_at"]))
+        for change in changes
+        if change["applied_at"] and change["cause"] == "health" and not is_applied_by_peer(change)
+        for address in {*change["before"]} - {*change["after"]}
+    ]

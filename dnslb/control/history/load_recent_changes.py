@@ -11,25 +11,30 @@ from dnslb.control.serializers import ENDED_DISPLAY_S
 
 ChangeList = Sequence[messages.Change]
 """A list of DNS changes, newest first."""
+RECENT_CHANGES_MAX = 200
+"""How many changes of earlier leaders are kept; as many as a leader keeps of its own."""
 
 
 async def load_recent_changes(
     history: HistoryQueries, received_changes: ChangeList, now_wall: float
 ) -> ChangeList:
-    """Return the DNS changes applied in the last hour, according to the members' journals.
+    """Return the newest DNS changes applied in the last hour, according to the members' journals.
 
     ``received_changes`` holds the changes that the previous leader reported. Raises
     `HistoryUnavailable` if the journal cannot be read.
     """
     since_wall = now_wall - ENDED_DISPLAY_S
-    history_result = await history.query_changes(since_wall, received_changes=received_changes)
+    history_result = await history.query_changes(
+        since_wall, received_changes=received_changes, count_max=RECENT_CHANGES_MAX
+    )
     return applied_in_last_hour(history_result.value, now_wall)
 
 
 def applied_in_last_hour(changes: ChangeList, now_wall: float) -> ChangeList:
-    """Return the changes that were applied within the last hour."""
+    """Return the newest `RECENT_CHANGES_MAX` changes that were applied within the last hour."""
     since_wall = now_wall - ENDED_DISPLAY_S
-    return [c for c in changes if (time := c["applied_at"]) and from_time(time) >= since_wall]
+    recent = [c for c in changes if (time := c["applied_at"]) and from_time(time) >= since_wall]
+    return recent[:RECENT_CHANGES_MAX]
 
 
 def append_older_changes(

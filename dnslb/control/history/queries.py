@@ -7,20 +7,28 @@ planned and wrote, so the journals are merged. The queries do not need a current
 from __future__ import annotations
 
 import json
+import logging
 import math
 import zlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import dropwhile
 from typing import Any, Generic, NamedTuple, TypeVar
 
+import msgspec
 import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.version import PREFIX
 from dnslb.control import serializers
-from dnslb.control.history.availability import compute_availability
+from dnslb.control.history.availability import (
+    HealthRecord,
+    merge_health,
+    summarize_health,
+    withdrawals_in,
+)
 from dnslb.control.history.merge import (
     MemberChanges,
     MemberEvents,
@@ -33,12 +41,17 @@ from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
+from dnslb.model.votes.availability import HealthHistory
 from dnslb.ports import Archive
+
+log = logging.getLogger(__name__)
 
 EVENTS_MAX = 100_000
 """Maximum number of events in one response; the newest are kept."""
 RESPONSE_BYTES_MAX = 256 << 20
 """Maximum uncompressed size of another member's response."""
+_DAMAGED_FILES_NAMED_MAX = 3
+_REASON_LENGTH_MAX = 120
 T = TypeVar("T")
 
 QueryMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberResponses]]
@@ -58,6 +71,50 @@ class HistoryResult(NamedTuple, Generic[T]):
     """What may be missing and why, or "" if the result is complete."""
 
 
+class _Selection(NamedTuple):
+    """What a query selects. A member of 0.6.0 or earlier applies only ``since_wall``."""
+
+    since_wall: float
+    until_wall: float = math.inf
+    kinds: Collection[str] = ()
+    """The kinds of events; all if empty."""
+    count_max: int | None = None
+    """If set, only that many of the newest applied changes are needed."""
+
+    def to_parameters(self) -> dict[str, str]:
+        parameters = {"since": to_time(self.since_wall)}
+        if self.until_wall < math.inf:
+            parameters["until"] = to_time(self.until_wall)
+        if self.kinds:
+            parameters["kinds"] = ",".join(self.kinds)
+        if self.count_max is not None:
+            parameters["last"] = str(self.count_max)
+        return parameters
+
+    @classmethod
+    def from_parameters(cls, parameters: Mapping[str, str]) -> _Selection:
+        return cls(
+            from_time(parameters.get("at") or parameters.get("since", "")),
+            from_time(parameters["until"]) if "until" in parameters else math.inf,
+            parameters["kinds"].split(",") if "kinds" in parameters else (),
+            int(last) if (last := parameters.get("last", "")).isdecimal() else None,
+        )
+
+    def includes(self, entry: LogEntry) -> bool:
+        is_in_period = self.since_wall <= entry.at_wall <= self.until_wall
+        return is_in_period and (not self.kinds or entry.kind in self.kinds)
+
+
+class _JournalResult(NamedTuple, Generic[T]):
+    """The result of a query on this instance's journal."""
+
+    value: T
+    oldest_wall: float
+    """When the journal starts; infinity if there is none."""
+    damage: str
+    """A warning that names the files in which something was skipped, or ""."""
+
+
 class HistoryQueries:
     """Runs history queries against the local journal and those of the other members.
 
@@ -67,14 +124,17 @@ class HistoryQueries:
     def __init__(self, archive: Archive, query_members: QueryMembers = query_no_members) -> None:
         self._archive = archive
         self._send_query = query_members
+        self._logged_damage = ""
 
     async def explain_at(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
         """Explain the state of the load balancer ``name`` at a past time."""
         history_error: HistoryUnavailable | None = None
         explanations: list[_MemberExplanation] = []
+        damage = ""
         try:
             explain = partial(_explain_from_journal, name=name, at_wall=at_wall)
-            explanations.append(await self._query_journal(explain))
+            explanation, _, damage = await self._query_journal(explain)
+            explanations.append(explanation)
         except HistoryUnavailable as error:
             history_error = error
         responses = _MemberResponses({}, {})
@@ -90,7 +150,9 @@ class HistoryQueries:
         for entry in explanations:
             best.why["plan_id"] = best.why["plan_id"] or entry.why["plan_id"]
             best.why["term"] = entry.why["term"] if best.why["term"] is None else best.why["term"]
-        warning = "" if best.led else responses.gap_warning("the leader's decision and its reasons")
+        if best.led:
+            responses = responses._replace(unreachable={})
+        warning = responses.gap_warning("the leader's decision and its reasons", damage)
         return HistoryResult(best.why, warning)
 
     async def query_changes(
@@ -98,71 +160,87 @@ class HistoryQueries:
         since_wall: float,
         live_changes: Sequence[ChangeView] = (),
         received_changes: Sequence[messages.Change] = (),
+        until_wall: float = math.inf,
+        count_max: int | None = None,
     ) -> HistoryResult[list[messages.Change]]:
-        """Return the DNS changes since ``since_wall``, newest first.
+        """Return the DNS changes that were in progress within a period, newest first.
 
         A change inferred from the replicated state is omitted if the member that wrote it responds.
         ``live_changes`` holds recent changes that may not be in the journal yet.
         ``received_changes`` holds changes reported by a leader that may no longer be running.
+        With ``count_max``, each journal supplies only that many of its newest applied changes.
         """
-        local_changes, kept_since = await self._query_journal(
-            lambda a: (a.changes(since_wall), a.oldest_time())
-        )
+        local = await self._query_journal(lambda a: a.changes(since_wall, until_wall, count_max))
         recent = [change for change in reversed(live_changes) if change.ended_wall >= since_wall]
-        responses = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
+        parameters = _Selection(since_wall, until_wall, count_max=count_max).to_parameters()
+        responses = await self._query_members(f"{PREFIX}/changes", parameters)
         remote_changes = [*responses.by_member.values(), *responses.received, [*received_changes]]
-        merge = partial(_all_changes, [*reversed(local_changes), *recent], remote_changes)
-        changes = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
-        return HistoryResult(changes, responses.gap_warning("some reasons", since_wall, kept_since))
+
+        def merge_changes() -> list[messages.Change]:
+            changes = _all_changes([*reversed(local.value), *recent], remote_changes)
+            return [*dropwhile(lambda c: from_time(c["created_at"]) > until_wall, changes)]
+
+        warning = responses.gap_warning("some reasons", local.damage, since_wall, local.oldest_wall)
+        return HistoryResult(await _run_in_thread(merge_changes), warning)
+
+    async def query_health(
+        self, since_wall: float, now_wall: float
+    ) -> HistoryResult[list[HealthRecord]]:
+        """Return the history of each load balancer, followed by that of its endpoints."""
+        local = await self._query_journal(lambda archive: archive.health(since_wall))
+        parameters = {"since": to_time(since_wall), "withdrawals": "1"}
+        responses = await self._query_members(f"{PREFIX}/availability", parameters)
+
+        def build_records() -> list[HealthRecord]:
+            histories = [local.value, *map(_health_from_reply, responses.by_member.values())]
+            return [*merge_health(histories, now_wall)]
+
+        missing_data = "some outages and withdrawal times"
+        warning = responses.gap_warning(missing_data, local.damage, since_wall, local.oldest_wall)
+        return HistoryResult(await _run_in_thread(build_records), warning)
 
     async def query_availability(
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        history = await self._query_journal(
-            lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
-        )
-        parameters = {"since": to_time(since_wall)}
-        responses = await self._query_members(f"{PREFIX}/availability", parameters)
-        remote_replies = responses.by_member.values()
+        records, warning = await self.query_health(since_wall, now_wall)
 
         def build_rows() -> list[messages.Availability]:
-            timelines = [history[0], *(reply["timelines"] for reply in remote_replies)]
-            changes = _all_changes(history[1][::-1], (reply["changes"] for reply in remote_replies))
-            all_stats = compute_availability(timelines, changes, now_wall)
+            all_stats = (summarize_health(record, now_wall) for record in records)
             return [serializers.availability_message(stats) for stats in all_stats]
 
-        rows = await trio.to_thread.run_sync(build_rows, abandon_on_cancel=True)
-        warning = responses.gap_warning("some outages and withdrawal times", since_wall, history[2])
-        return HistoryResult(rows, warning)
+        return HistoryResult(await _run_in_thread(build_rows), warning)
 
     async def query_events(
-        self, since_wall: float, live_entries: Sequence[LogEntry]
+        self,
+        since_wall: float,
+        live_entries: Sequence[LogEntry],
+        until_wall: float = math.inf,
+        kinds: Collection[str] = (),
     ) -> HistoryResult[list[LogEntry]]:
-        """Return the events since ``since_wall``, oldest first.
+        """Return a period's events of these kinds, or of all, oldest first.
 
         ``live_entries`` is the in-memory event log, whose entries may not be in the journal yet.
         """
+        selection = _Selection(since_wall, until_wall, kinds)
         first_live_wall = live_entries[0].at_wall if live_entries else math.inf
-        local_events, oldest_wall = await self._query_journal(
-            lambda archive: (
-                _read_member_events(archive, since_wall, first_live_wall),
-                archive.oldest_time(),
-            )
+        local = await self._query_journal(
+            lambda archive: _read_member_events(archive, selection, first_live_wall)
         )
-        recent_entries = [entry for entry in live_entries if entry.at_wall >= since_wall]
-        local_events = local_events._replace(events=[*local_events.events, *recent_entries])
-        responses = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
+        recent_entries = filter(selection.includes, live_entries)
+        local_events = local.value._replace(events=[*local.value.events, *recent_entries])
+        responses = await self._query_members(f"{PREFIX}/events", selection.to_parameters())
 
         def merge_events() -> list[LogEntry]:
             events_by_member = {
                 name: MemberEvents(reply["runs"], [LogEntry(*entry) for entry in reply["events"]])
                 for name, reply in responses.by_member.items()
             }
-            return merged_events(local_events, events_by_member)[-EVENTS_MAX:]
+            entries = merged_events(local_events, events_by_member)
+            return [*filter(selection.includes, entries)][-EVENTS_MAX:]
 
-        entries = await trio.to_thread.run_sync(merge_events, abandon_on_cancel=True)
-        return HistoryResult(entries, responses.gap_warning("some events", since_wall, oldest_wall))
+        warning = responses.gap_warning("some events", local.damage, since_wall, local.oldest_wall)
+        return HistoryResult(await _run_in_thread(merge_events), warning)
 
     async def serve_peer_query(
         self, path: str, parameters: Mapping[str, str], peer_changes: Iterable[messages.Change] = ()
@@ -171,32 +249,35 @@ class HistoryQueries:
 
         Returns compressed JSON for `_query_members` to decode, or b"" if there is no data.
         ``peer_changes`` has the DNS changes that a leader reported to this member; they are
-        included because that leader may be down by now.
+        included because that leader may be down by now. Raises `HistoryUnavailable` if the journal
+        cannot be read.
         """
-        query_wall = from_time(parameters.get("at") or parameters.get("since", ""))
-
-        def build_reply(archive: Archive) -> bytes:
-            if math.isinf(oldest_wall := archive.oldest_time()):
-                return b""
-            segments = path.split("/")[2:]
-            result = _run_local_query(archive, segments, query_wall)
-            message = {"told": result, "kept_since": oldest_wall}
-            if segments == ["changes"]:
-                message["heard"] = [change for change in peer_changes if change["applied_at"]]
-            return zlib.compress(serializers.to_json(message))
-
+        selection = _Selection.from_parameters(parameters)
+        segments = path.split("/")[2:]
         try:
-            return await self._query_journal(build_reply)
+            local = await self._query_journal(
+                lambda archive: _run_local_query(archive, segments, selection, parameters)
+            )
+        except _UnreadableJournal:
+            raise
         except HistoryUnavailable:
             return b""
+        if math.isinf(local.oldest_wall):
+            return b""
+        message = {"told": local.value, "kept_since": local.oldest_wall, "damage": local.damage}
+        if segments == ["changes"]:
+            message["heard"] = [change for change in peer_changes if change["applied_at"]]
+        return await _run_in_thread(lambda: zlib.compress(serializers.to_json(message)))
 
-    async def _query_journal(self, query: Callable[[Archive], T]) -> T:
-        """Run a journal query in a thread, because it can take seconds."""
-        try:
-            return await trio.to_thread.run_sync(query, self._archive, abandon_on_cancel=True)
-        except OSError as error:
-            reason = f"{error.filename}: {error.strerror}" if error.strerror else error
-            raise HistoryUnavailable(f"the journal cannot be read: {reason}") from error
+    async def _query_journal(self, query: Callable[[Archive], T]) -> _JournalResult[T]:
+        """Run a query on the local journal, and log any new damage that it meets."""
+        archive = self._archive.for_query()
+        value, oldest_wall = await _run_in_thread(lambda: (query(archive), archive.oldest_time()))
+        damage = _damage_warning(archive)
+        if damage and damage != self._logged_damage:
+            self._logged_damage = damage
+            log.warning("%s", damage)
+        return _JournalResult(value, oldest_wall, damage)
 
     async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
@@ -205,6 +286,7 @@ class HistoryQueries:
         def decode_responses() -> _MemberResponses:
             by_member: dict[str, Any] = {}
             received_changes: list[list[messages.Change]] = []
+            damage: list[str] = []
             oldest_wall = math.inf
             for name, payload in sorted(payloads_by_member.items()):
                 try:
@@ -219,9 +301,45 @@ class HistoryQueries:
                     by_member[name] = reply["told"]
                     received_changes.append(reply.get("heard", []))  # Older releases omit this key.
                     oldest_wall = min(oldest_wall, reply["kept_since"])
-            return _MemberResponses(by_member, errors_by_member, oldest_wall, received_changes)
+                    if reply.get("damage"):
+                        damage.append(f"on {name}, {reply['damage']}")
+            return _MemberResponses(
+                by_member, errors_by_member, oldest_wall, received_changes, damage
+            )
 
-        return await trio.to_thread.run_sync(decode_responses, abandon_on_cancel=True)
+        return await _run_in_thread(decode_responses)
+
+
+class _UnreadableJournal(HistoryUnavailable):
+    """A query failed, as opposed to finding no data."""
+
+
+async def _run_in_thread(work: Callable[[], T]) -> T:
+    """Run a step of a query, which can take seconds. Raises only `HistoryUnavailable`.
+
+    A line can be valid by itself and still contradict others. Whatever that causes must end the
+    query, and never the daemon.
+    """
+    try:
+        return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+    except HistoryUnavailable:
+        raise
+    except OSError as error:
+        reason = f"{error.filename}: {error.strerror}" if error.strerror else error
+        raise _UnreadableJournal(f"the journal cannot be read: {reason}") from error
+    except Exception as error:
+        log.exception("a history query failed because of a damaged journal or a bug in dnslb")
+        raise _UnreadableJournal(f"the journal cannot be interpreted: {error!r}") from error
+
+
+def _damage_warning(archive: Archive) -> str:
+    if not archive.damage:
+        return ""
+    files = [f"{path} ({why[:_REASON_LENGTH_MAX]})" for path, why in sorted(archive.damage.items())]
+    listed = ", ".join(files[:_DAMAGED_FILES_NAMED_MAX])
+    if len(files) > _DAMAGED_FILES_NAMED_MAX:
+        listed += f" and {len(files) - _DAMAGED_FILES_NAMED_MAX} more"
+    return f"the history has a gap, because unreadable data was skipped in {listed}"
 
 
 class _MemberResponses(NamedTuple):
@@ -235,16 +353,22 @@ class _MemberResponses(NamedTuple):
     """The earliest time that any of the responding members' journals covers."""
     received: Sequence[list[messages.Change]] = ()
     """For each member, the changes reported to it by a leader that may no longer be running."""
+    damage: Sequence[str] = ()
+    """The members' warnings about damaged journal files."""
 
     def gap_warning(
-        self, missing_data: str, since_wall: float = math.inf, oldest_wall: float = math.inf
+        self,
+        missing_data: str,
+        local_damage: str,
+        since_wall: float = math.inf,
+        oldest_wall: float = math.inf,
     ) -> str:
         """Return a warning about gaps in the merged result, or "" if there are none.
 
         ``missing_data`` names the data that only an unreachable member may have. ``since_wall`` is
         the start of the requested period, and ``oldest_wall`` the start of the local journal.
         """
-        warnings = []
+        warnings = [*filter(None, (local_damage, *self.damage))]
         if since_wall < (start_wall := min(oldest_wall, self.kept_since)) < math.inf:
             warnings.append(f"the journal has no data before {to_time(start_wall)}")
         if self.unreachable:
@@ -261,19 +385,31 @@ class _MemberExplanation(NamedTuple):
     """Whether the member that gave this explanation was the leader at the time in question."""
 
 
-def _run_local_query(archive: Archive, segments: Sequence[str], query_wall: float) -> object:
+def _run_local_query(
+    archive: Archive, segments: Sequence[str], selection: _Selection, parameters: Mapping[str, str]
+) -> object:
+    since_wall, until_wall, _, count_max = selection
     match segments:
         case ["why", name]:
-            return _explain_from_journal(archive, name, query_wall)._asdict()
+            return _explain_from_journal(archive, name, since_wall)._asdict()
         case ["changes"]:
-            return _latest_change_messages(archive.changes(query_wall))
-        case ["availability"]:
-            changes = _latest_change_messages(archive.changes(query_wall))
-            return {"timelines": archive.timelines(query_wall), "changes": changes}
+            return _latest_change_messages(archive.changes(since_wall, until_wall, count_max))
+        case ["availability"] if "withdrawals" in parameters:
+            return archive.health(since_wall)._asdict()
+        case ["availability"]:  # The querying member runs 0.6.0 or earlier.
+            changes = _latest_change_messages(archive.changes(since_wall))
+            return {"timelines": archive.health(since_wall).timelines, "changes": changes}
         case ["events"]:
-            return _read_member_events(archive, query_wall)._asdict()
+            return _read_member_events(archive, selection)._asdict()
         case _:
             raise HistoryUnavailable(f"unknown history query {'/'.join(segments)}")
+
+
+def _health_from_reply(reply: Mapping[str, Any]) -> HealthHistory:
+    withdrawals = withdrawals_in(reply["changes"]) if "changes" in reply else reply["withdrawals"]
+    return msgspec.convert(
+        (reply["timelines"], reply.get("drains", ()), withdrawals), HealthHistory
+    )
 
 
 def _decompress_json(data: bytes) -> Any:
@@ -293,9 +429,10 @@ def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Membe
 
 
 def _read_member_events(
-    archive: Archive, since_wall: float, until_wall: float = math.inf
+    archive: Archive, selection: _Selection, before_wall: float = math.inf
 ) -> MemberEvents:
-    entries = (entry for entry in archive.events(since_wall) if entry.at_wall < until_wall)
+    since_wall, until_wall, kinds, _ = selection
+    entries = (e for e in archive.events(since_wall, until_wall, kinds) if e.at_wall < before_wall)
     return MemberEvents(archive.runs(since_wall), [*deque(entries, maxlen=EVENTS_MAX)])
 
 

@@ -43,6 +43,7 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.errors import StoreError
 from dnslb.journal.codec.line_format import (
     AnyLine,
     EventBatchLine,
@@ -351,7 +352,7 @@ def is_cluster_settings(settings: msgspec.Raw) -> bool:
     """Return whether encoded settings belong to a cluster member, without decoding all of them."""
     try:
         return bool(msgspec.json.decode(settings, type=_Digest).digest)
-    except msgspec.ValidationError as error:
+    except (msgspec.MsgspecError, ValueError) as error:
         log.debug("invalid settings in the journal: %s", error)
         return False
 
@@ -529,12 +530,12 @@ class EventDecoder:
         self._settings = Settings()
         self.state = StoredState()
 
-    def try_decode(self, line: AnyLine) -> Event | None:
-        """Decode a line like `decode`, but return None instead of raising `UnreadableLine`."""
+    def try_decode(self, line: AnyLine, on_skip: Callable[[str], None] = log.debug) -> Event | None:
+        """Decode a line like `decode`, but pass an error to ``on_skip`` and return None."""
         try:
             return self.decode(line)
         except UnreadableLine as error:
-            log.debug("%s", error)
+            on_skip(str(error))
             return None
 
     def decode(self, line: AnyLine) -> Event | None:
@@ -544,6 +545,9 @@ class EventDecoder:
         """
         try:
             return self._decode_line(line)
+        except StoreError as error:
+            # Its message has advice for the state file, which does not apply here.
+            raise UnreadableLine("a recorded state is damaged") from error
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
             raise UnreadableLine(f"invalid journal line: {error}") from error
 

@@ -271,7 +271,7 @@ class AlertListLine(JournalLine, tag="attention"):
 
 
 class CorruptionMarker(JournalLine, tag="damage"):
-    """A placeholder that readers yield for the unreadable rest of a file. It is never written."""
+    """A placeholder that readers yield for an unreadable part of a file. It is never written."""
 
     why: str
 
@@ -322,7 +322,7 @@ def from_bytes(data: bytes) -> AnyLine:
         line: AnyLine = _decoder.decode(data)
     except msgspec.ValidationError as error:
         raise UnreadableLine(f"unsupported journal line: {error}") from error
-    except (msgspec.MsgspecError, ValueError) as error:
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise CorruptLine(f"corrupt journal line: {error}") from error
     if isinstance(line, HeaderLine) and line.format > FORMAT_VERSION:
         raise UnreadableLine(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -25,6 +26,33 @@ The id "" is the load balancer as a whole, which is up while any of its endpoint
 """
 
 
+class DrainPeriod(NamedTuple):
+    """A period in which an endpoint was drained."""
+
+    lb: str
+    endpoint_id: str
+    start_wall: float
+    end_wall: float | None
+    """None if it is still drained."""
+
+
+class Withdrawal(NamedTuple):
+    """The removal of a failed address from DNS, dated when the provider accepted it."""
+
+    lb: str
+    address: str
+    wall: float
+
+
+class HealthHistory(NamedTuple):
+    """What one instance recorded about the health of its endpoints."""
+
+    timelines: Timelines
+    drains: Sequence[DrainPeriod] = ()
+    withdrawals: Sequence[Withdrawal] = ()
+    """Those that this instance wrote itself."""
+
+
 @dataclass(slots=True)
 class AvailabilityStats:
     """Accumulated uptime and outage statistics of one endpoint or load balancer.
@@ -36,6 +64,8 @@ class AvailabilityStats:
     lb: str
     endpoint: str = ""
     """The endpoint id, or "" for the load balancer as a whole."""
+    address: str = ""
+    """The endpoint's address, or "" for the load balancer as a whole."""
     up_s: float = 0.0
     down_s: float = 0.0
     unknown_s: float = 0.0

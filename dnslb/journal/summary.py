@@ -1,0 +1,136 @@
+"""Summarizes a journal file, so that a query over many days need not read the file itself.
+
+A summary depends only on its own file. That of a closed file is saved beside it, and is rebuilt if
+it is missing, damaged, in another format, or older than the file. Uses blocking file I/O.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import zlib
+from collections.abc import Collection
+from contextlib import suppress
+from operator import itemgetter
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from dnslb.journal.codec.line_format import InputLine, LogEntryLine
+from dnslb.journal.dns_changes import ChangeCollector
+from dnslb.journal.files import is_closed, summary_path
+from dnslb.journal.health_timeline import HealthChange, HealthChangeCollector
+from dnslb.journal.reader import read_intact_lines
+from dnslb.model.views.status import ChangeView, LogEntry
+from dnslb.model.votes.availability import Withdrawal
+
+log = logging.getLogger(__name__)
+
+FORMAT_VERSION = 1
+"""Increase this whenever a summary of the same file would differ."""
+
+_EventRow = tuple[int, float, str, dict[str, Any]]
+"""A log entry's position in the file, time, message and fields."""
+
+
+class FileSummary(msgspec.Struct):
+    """What history queries need from one journal file."""
+
+    last_step_wall: float | None
+    """When the controller handled the file's last event, if it has any."""
+    health_changes: list[HealthChange]
+    withdrawals: list[Withdrawal]
+    unconfirmed_writes: list[ChangeView]
+    """The writes whose outcome only a later file can show."""
+    events_by_kind: dict[str, bytes]
+    """Compressed lists of `_EventRow`, so that a query decodes only the kinds that it needs."""
+    damage: str
+    """Why the first skipped line was skipped; "" if the file is intact."""
+
+    def events(self, kinds: Collection[str] = ()) -> list[LogEntry]:
+        """Return the log entries of these kinds, or of all, in the order of the file."""
+        entries = [
+            (position, LogEntry(wall, kind, message, fields))
+            for kind, data in self.events_by_kind.items()
+            if not kinds or kind in kinds
+            for position, wall, message, fields in _events_decoder.decode(zlib.decompress(data))
+        ]
+        return [entry for _, entry in sorted(entries, key=itemgetter(0))]
+
+
+_events_decoder = msgspec.json.Decoder(list[_EventRow])
+_summary_decoder = msgspec.json.Decoder(FileSummary)
+
+
+def summary_of(path: Path) -> FileSummary:
+    """Return a file's summary, and save it if the file is closed. Raises `OSError`."""
+    if not is_closed(path):
+        return _summarize(path)
+    stamp = _stamp(path)
+    with suppress(OSError, zlib.error, msgspec.MsgspecError):
+        data = summary_path(path).read_bytes()
+        if data.startswith(stamp):
+            return _summary_decoder.decode(zlib.decompress(data[len(stamp) :]))
+    summary = _summarize(path)
+    _save(summary_path(path), stamp + zlib.compress(msgspec.json.encode(summary)))
+    return summary
+
+
+def needs_summary(path: Path) -> bool:
+    """Return whether a file is closed and has no current summary."""
+    try:
+        stamp = _stamp(path)
+        with summary_path(path).open("rb") as file:
+            return file.read(len(stamp)) != stamp
+    except OSError:
+        return is_closed(path)
+
+
+def _stamp(path: Path) -> bytes:
+    """Return the first line of a summary, which ties it to one version of its file."""
+    stat = path.stat()
+    return b"dnslb summary %d of %d bytes at %d\n" % (
+        FORMAT_VERSION,
+        stat.st_size,
+        stat.st_mtime_ns,
+    )
+
+
+def _save(path: Path, data: bytes) -> None:
+    """Write a summary in place; zlib's checksum exposes an incomplete one to its reader."""
+    try:
+        with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+            file.write(data)
+    except OSError as error:
+        log.warning("cannot write %s, so history queries are slower: %s", path, error.strerror)
+
+
+def _summarize(path: Path) -> FileSummary:
+    damage = ""
+
+    def on_skip(reason: str) -> None:
+        nonlocal damage
+        damage = damage or reason
+
+    health = HealthChangeCollector(on_skip)
+    changes = ChangeCollector(infers_peer_changes=False)
+    rows_by_kind: dict[str, list[_EventRow]] = {}
+    last_step_wall = None
+    for position, line in enumerate(read_intact_lines(path, on_skip)):
+        if isinstance(line, InputLine):
+            last_step_wall = line.at.wall
+        elif isinstance(line, LogEntryLine):
+            row = (position, line.wall, line.message, line.fields)
+            rows_by_kind.setdefault(line.kind, []).append(row)
+        else:
+            health.add_line(line, last_step_wall or 0.0)
+        changes.add_line(line, on_skip)
+    return FileSummary(
+        last_step_wall,
+        health.changes,
+        changes.withdrawals,
+        changes.unconfirmed_writes,
+        {kind: zlib.compress(msgspec.json.encode(rows)) for kind, rows in rows_by_kind.items()},
+        damage,
+    )
