@@ -1,7 +1,8 @@
 """Applies an operator's command to the override records.
 
 A command changes only the keys that it names. An earlier record loses those keys, and keeps the
-rest of its reach, including the names that get its address later.
+rest of its reach, including the names that get its address later. That reach ends when a clear
+leaves the server drained or forced down in no name.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Set as AbstractSet
 from dataclasses import dataclass, replace
 
-from dnslb.model.operator_commands import ANY_SCOPE
+from dnslb.model.operator_commands import ANY_SCOPE, subject_address
 from dnslb.model.override_records import Coverage, OverrideKey, OverrideRecord, OverrideRecords
 
 
@@ -36,9 +37,9 @@ class OverrideEdit:
                 new_record = new_record and _with_addresses_of(new_record, record)
             if kept_record.covered or kept_record.reaches_later_names:
                 kept_records.append(kept_record)
-        if new_record is not None:
-            kept_records.append(new_record)
-        return tuple(kept_records)
+        if new_record is None:
+            return _without_restored_servers(tuple(kept_records), keys)
+        return (*kept_records, new_record)
 
     def without(self, keys: Collection[OverrideKey]) -> OverrideEdit:
         """Return this edit, leaving the overrides of ``keys`` as they are."""
@@ -59,6 +60,29 @@ def _without_endpoints(record: OverrideRecord, keys: AbstractSet[OverrideKey]) -
     if (ANY_SCOPE, record.selector) in keys:
         record = replace(record, reaches_later_names=False)
     return _release(record, keys)
+
+
+def _without_restored_servers(
+    records: OverrideRecords, cleared_keys: AbstractSet[OverrideKey]
+) -> OverrideRecords:
+    """Drop the records that only await later names, if a clear has ended their server's last drain.
+
+    A name that lacks the address for now still has its `Coverage`, and so counts as drained.
+    """
+    cleared = {subject_address(subject) for _, subject in cleared_keys}
+    still_out = {
+        coverage.address
+        for record in records
+        if record.kind != "force-up" and record.site is None
+        for coverage in record.covered
+    }
+
+    def is_restored(record: OverrideRecord) -> bool:
+        # If the selector is a host name, its addresses are those that the record has released.
+        addresses = {record.selector, *(address for _, address in record.exempt)}
+        return bool(addresses & cleared) and not addresses & still_out
+
+    return tuple(record for record in records if record.covered or not is_restored(record))
 
 
 def _without_sites(

@@ -13,6 +13,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.overrides.harness import with_sites
 
 IP_1, IP_2, IP_3 = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 LB_A, LB_B, LB_C = (make_balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
@@ -140,7 +141,7 @@ def test_inherited_drain_expires_with_the_original() -> None:
     assert not sim.state.operator.overrides
 
 
-@pytest.mark.parametrize("narrow_kind", ["clear", "force-up", "force-down"])
+@pytest.mark.parametrize("narrow_kind", ["force-up", "force-down"])
 def test_command_for_the_only_name_leaves_later_names_covered(narrow_kind: CommandKind) -> None:
     sim = start_sim(LB_A)
     assert sim.command("drain", IP_2).ok
@@ -149,14 +150,62 @@ def test_command_for_the_only_name_leaves_later_names_covered(narrow_kind: Comma
     assert (IP_2 in sim.dns(LB_A.name)) == (narrow_kind != "force-down")
 
 
-def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> None:
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+@pytest.mark.parametrize("replacement", [None, "drain", "force-up"])
+@pytest.mark.parametrize(
+    ("selector", "lb"), [(IP_2, LB_A.name), (f"tcp://{IP_2}:80", None), (f"{IP_2}:80", None)]
+)
+def test_clear_in_the_last_name_ends_the_override_for_later_names(
+    kind: CommandKind, replacement: CommandKind | None, selector: str, lb: str | None
+) -> None:
+    sim = start_sim(LB_A)
+    assert sim.command(kind, IP_2).ok
+    if replacement is not None:
+        assert sim.command(replacement, IP_2, lb=LB_A.name).ok
+    assert "later" not in sim.command("clear", selector, lb=lb).sentence
+    assert not sim.state.operator.overrides
+    assert not sim.state.facts.overrides
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
+
+
+def test_name_that_temporarily_lacks_the_address_keeps_later_names_covered() -> None:
+    sim = start_sim(LB_A, LB_B)
+    sim.command("drain", IP_2)
+    reload(sim, LB_A, make_balancer(LB_B.name, IP_1))
+    assert sim.command("clear", IP_2, lb=LB_A.name).ok
+    reload(sim, LB_A, LB_B, LB_C)
+    assert sim.dns(LB_B.name) == sim.dns(LB_C.name) == (IP_1,)
+
+
+def test_clear_of_another_server_leaves_later_names_covered() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
+    sim.command("force-up", IP_2, lb=LB_A.name)
+    assert sim.command("force-down", IP_1).ok
+    assert sim.command("clear", IP_1).ok
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
+
+
+def test_drain_of_a_site_outlasts_the_clear_of_its_last_address() -> None:
+    first, later = (with_sites(lb.name, {IP_1: "ams", IP_2: "fra"}) for lb in (LB_A, LB_B))
+    sim = start_sim(first)
+    assert sim.command("drain", "site:fra").ok
+    assert sim.command("drain", IP_2).ok
+    assert sim.command("clear", IP_2, lb=first.name).ok
+    assert reload(sim, first, later).dns(later.name) == (IP_1,)
+    assert sim.command("clear", "site:fra").ok
+    assert not sim.state.operator.overrides
+
+
+def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> None:
+    sim = start_sim(LB_A, LB_C)
+    sim.command("drain", IP_2)
+    sim.command("force-down", IP_2, lb=LB_C.name)
     assert sim.command("clear", IP_2, lb=LB_A.name).sentence.endswith(
         f"still applies to names that get it later. To end that, run dnslbctl clear {IP_2}"
     )
-    (row,) = active_command_messages(vote_and_wait(sim).status)
-    assert (row["subject"], row["lb"]) == (IP_2, None)
+    rows = active_command_messages(vote_and_wait(sim).status)
+    assert [(row["subject"], row["lb"]) for row in rows if row["kind"] == "drain"] == [(IP_2, None)]
     assert sim.command("clear", IP_2).ok
     assert not sim.state.operator.overrides
     assert not sim.state.facts.overrides
