@@ -1,7 +1,7 @@
 """Refuses a drain that would leave a load balancer too few addresses (`safety.md` 4.3).
 
-Only addresses that are known to be healthy count as remaining: not one that fails its checks,
-even if `down-after` or a force-up keeps it in service. A drain that would leave no address in
+Only addresses that are known to be healthy, or forced up, count as remaining: not one that fails
+its checks while `down-after` keeps it in service. A drain that would leave no address in
 service, or nothing in DNS, is always refused. The operator can confirm any other drain.
 """
 
@@ -50,7 +50,7 @@ def check_site_drain(drains: DrainedAddresses) -> None:
     Where nothing would remain, the site stays in DNS as a last resort, so that is no risk.
     """
     at_risk = [
-        (balancer.lb.name, bool(balancer.working_addresses - addresses))
+        (balancer.lb.name, bool(_usable_addresses(balancer) - addresses))
         for balancer, addresses in drains
         if not _last_address_refusal(balancer, addresses) and _describe_risk(balancer, addresses)
     ]
@@ -69,6 +69,13 @@ def check_site_drain(drains: DrainedAddresses) -> None:
         raise ConfirmationRequired(", and ".join(problems), "use --yes to drain the site anyway")
 
 
+def _usable_addresses(balancer: Balancer) -> frozenset[str]:
+    """Return the addresses that count as remaining, unless the drain selects them."""
+    overrides = balancer.overrides.active.items()
+    forced_up = {address for address, override in overrides if override.kind == "force-up"}
+    return balancer.working_addresses | (balancer.healthy & forced_up)
+
+
 def _describe_return(names: Sequence[str]) -> str:
     return f"a drained address may return to DNS for {join_limited(names)} as a last resort"
 
@@ -78,7 +85,7 @@ def _may_republish(balancer: Balancer, addresses: AbstractSet[str], *, is_site: 
     selected = frozenset(balancer.choice.addresses)
     published = None if balancer.view is None else balancer.view.published
     serving = selected if published is None else selected.intersection(published)
-    if not balancer.working_addresses.isdisjoint(serving):
+    if not _usable_addresses(balancer).isdisjoint(serving):
         return False
     overrides = balancer.overrides.active
     drained = {address for address, override in overrides.items() if override.kind == "drain"}
@@ -123,7 +130,7 @@ def _describe_risk(balancer: Balancer, addresses: AbstractSet[str]) -> str | Non
     if not healthy:
         may_be_working = balancer.unknown or not withdrawn.issubset(balancer.dampers)
         return none_left_text if withdrawn and may_be_working else None
-    working = balancer.working_addresses
+    working = _usable_addresses(balancer)
     remaining_count = len(working - addresses)
     failed = {address for address, damper in balancer.dampers.items() if damper.state == "down"}
     loses_capacity = (healthy & addresses) - failed or withdrawn & balancer.unknown

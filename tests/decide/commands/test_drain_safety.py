@@ -87,22 +87,33 @@ def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
 
 
 @pytest.mark.parametrize("subject", [IP_1, "site:ams"])
-@pytest.mark.parametrize("is_forced_up", [False, True])
 @pytest.mark.parametrize(("failed", "min_published"), [((IP_2, IP_3), 0), ((IP_2,), 2)])
 def test_failed_address_that_is_still_published_does_not_count_as_remaining(
-    subject: str, failed: tuple[str, ...], min_published: int, *, is_forced_up: bool
+    subject: str, failed: tuple[str, ...], min_published: int
 ) -> None:
     lb = with_sites(WWW, SITES)
-    down_after_s = 0.0 if is_forced_up else 60.0
-    policy = replace(lb.policy, min_published=min_published, down_after_s=down_after_s)
+    policy = replace(lb.policy, min_published=min_published, down_after_s=60.0)
     sim = start(replace(lb, policy=policy))
-    for address in failed if is_forced_up else ():
-        assert sim.command("force-up", address).ok
     sim.vote_all(dict.fromkeys(failed, "down"))
     assert "use --yes to drain" in sim.command("drain", subject).sentence
     assert sim.dns(WWW) == (IP_1, IP_2, IP_3)
     assert sim.command("drain", subject, insist=True).ok
     assert sim.dns(WWW) == (IP_2, IP_3)
+
+
+@pytest.mark.parametrize("subject", [IP_1, "site:ams"])
+@pytest.mark.parametrize(
+    ("votes", "min_published"), [("up down down", 1), ("up unknown down", 1), ("up down up", 2)]
+)
+def test_forced_up_address_counts_as_remaining(
+    subject: str, votes: str, min_published: int
+) -> None:
+    sim = sim_with_votes(votes, min_published)
+    assert sim.command("force-up", IP_2).ok
+    assert sim.command("drain", subject).ok
+    sim.wait(5)
+    assert IP_1 not in sim.dns(WWW)
+    assert IP_2 in sim.dns(WWW)
 
 
 def sim_with_drained_site() -> ControllerSim:
