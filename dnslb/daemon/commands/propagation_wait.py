@@ -31,6 +31,8 @@ from dnslb.model.state.stored_state import PROPAGATION_S_MAX, ReleasedAddress
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
+CACHE_MARGIN_S = 1.0
+"""How long a drain waits beyond the TTL. Unbound still serves a record during its second 0."""
 UNKNOWN_TTL_S = 86400
 """The TTL that is assumed if a provider reports 0, which may stand for the zone's default."""
 _EXPIRY_AHEAD_S_MAX = 2 * 86400.0
@@ -374,7 +376,8 @@ def describe_cache_outlasting_wait(
         if (released.name, released.address) not in evidence.absent_since_wall
     )
     bound_wall, name = max(bounds, default=(-math.inf, ""))
-    if bound_wall >= (status.at.wall if now_wall is None else now_wall) + wait_s - 1:
+    done_wall = (status.at.wall if now_wall is None else now_wall) + wait_s
+    if bound_wall + CACHE_MARGIN_S >= done_wall - 1:
         text = (
             f"dnslb cannot yet confirm that it is safe to stop: it did not see when the name "
             f"servers stopped returning the address for the released name {name}, so it allows "

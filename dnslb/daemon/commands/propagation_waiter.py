@@ -120,7 +120,8 @@ class PropagationWaiter:
             self._status_done_boot = done_boot
         else:
             self._status_done_boot = math.inf
-        return max([done_boot, *self._returned_until_boot(records)])
+        margin_s = waiting.CACHE_MARGIN_S if self._command.kind == "drain" else 0.0
+        return max([done_boot, *self._returned_until_boot(records)]) + margin_s
 
     def _evidence(self, now: Now) -> waiting.CacheEvidence:
         absent_since_wall = {

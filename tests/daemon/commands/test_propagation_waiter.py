@@ -123,8 +123,9 @@ class WaitRig:
         self.servers.fixed_response_by_server.clear()
 
 
-def is_at(seconds: float) -> bool:
-    return seconds <= trio.current_time() <= seconds + 1.5
+def is_just_after(seconds: float) -> bool:
+    """Return whether it is a second after ``seconds``, because resolvers round a TTL up."""
+    return seconds + 1 <= trio.current_time() <= seconds + 2.5
 
 
 @pytest.mark.parametrize("unverified", [None, "verification is off"])
@@ -140,7 +141,7 @@ async def test_ttl_passes_in_both_boot_time_and_wall_time(
         rig.clock.jump_wall(step_s)
         assert not (await rig.wait(1.0)).ok
     assert (await rig.wait()).ok
-    assert is_at(expected_s)
+    assert is_just_after(expected_s)
 
 
 async def test_ttl_counts_from_when_a_name_server_last_returned_the_address(
@@ -157,7 +158,7 @@ async def test_ttl_counts_from_when_a_name_server_last_returned_the_address(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(restore_old_zone)
         assert (await rig.wait()).ok
-    assert is_at(160)
+    assert is_just_after(160)
 
 
 @pytest.mark.parametrize(
@@ -181,7 +182,7 @@ async def test_name_server_without_a_route_is_skipped(autojump_clock: MockClock)
     rig = WaitRig()
     rig.servers.fixed_response_by_server[NS2] = NO_ROUTE
     assert (await rig.wait()).ok
-    assert is_at(60)
+    assert is_just_after(60)
 
 
 @pytest.mark.parametrize("reported_ttl", [0, 60])
@@ -191,7 +192,7 @@ async def test_longer_ttl_that_a_name_server_returned_counts(
     rig = WaitRig(reported_ttl=reported_ttl)
     await rig.serve_once(ttl=300)
     assert (await rig.wait()).ok
-    assert is_at(300)
+    assert is_just_after(300)
 
 
 async def test_placeholder_for_the_default_ttl_is_unknown(autojump_clock: MockClock) -> None:
@@ -210,7 +211,7 @@ async def test_allowance_for_an_unobserved_deletion_is_not_reported_as_a_cache_l
     rig = WaitRig(released_s=released_s, unverified="verification is off")
     assert expected_text in (await rig.wait(10.0)).sentences[-1]
     assert (await rig.wait()).ok
-    assert is_at(max(released_s, 60))
+    assert is_just_after(max(released_s, 60))
 
 
 @pytest.mark.parametrize(
@@ -224,7 +225,7 @@ async def test_ttl_of_a_released_name_counts_from_when_no_name_server_returns_th
     rig = WaitRig(released_s=released_s)
     assert "resolvers may cache" in (await rig.wait(10.0)).sentences[-1]
     assert (await rig.wait(5000.0)).ok
-    assert is_at(expected_s)
+    assert is_just_after(expected_s)
 
 
 @pytest.mark.parametrize(
@@ -239,7 +240,7 @@ async def test_released_name_keeps_its_allowance_without_evidence(
     rig.servers.records_by_server[NS2][key("old")] = answer
     assert "so it allows" in (await rig.wait(300.0)).sentences[-1]
     assert (await rig.wait()).ok
-    assert is_at(700)
+    assert is_just_after(700)
 
 
 async def test_released_address_that_is_returned_again_restores_the_allowance(
@@ -254,4 +255,4 @@ async def test_released_address_that_is_returned_again_restores_the_allowance(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(return_address_later)
         assert (await rig.wait()).ok
-    assert is_at(700)
+    assert is_just_after(700)
