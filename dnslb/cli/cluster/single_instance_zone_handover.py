@@ -49,7 +49,7 @@ def hand_over(
     *,
     is_first_member: bool,
 ) -> None:
-    """Stop the single instance, and pass on its overrides and its zones.
+    """Stop the single instance, and pass on its zones, overrides, earlier TTLs and journal.
 
     ``settings`` is its configuration file. ``is_first_member`` means that the cluster cannot
     bootstrap without this host. On failure, the instance is restarted and `DnslbError` is raised.
@@ -70,9 +70,8 @@ def hand_over(
         config = load_command_config((f"-cfg={settings}",))
         markers_by_zone = _read_markers(config)
         released_zones = [] if subjects else sorted(markers_by_zone)
-        if subjects:
-            _write_handover(state_path, markers_by_zone, raft_dir)
-        else:
+        _write_handover(state_path, markers_by_zone if subjects else {}, raft_dir)
+        if not subjects:
             _remove_markers(config, markers_by_zone)
     except BaseException:
         if was_running and service is not None:
@@ -106,7 +105,7 @@ def _warn_about_unmarked_names(config: Config, markers_by_zone: Mapping[str, Fen
 def _write_handover(
     state_path: Path, markers_by_zone: Mapping[str, FencingToken], raft_dir: Path
 ) -> None:
-    """Make the member carry the overrides and the zones over. Raises `DnslbError`."""
+    """Make the member carry the instance's state and these markers over. Raises `DnslbError`."""
     try:
         raft_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:

@@ -25,9 +25,10 @@ from dnslb.model.balancers.site_names import site_in
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
-from dnslb.model.names import most_specific_zone
-from dnslb.model.operator_commands import Command, Cordon, Override
-from dnslb.model.state.stored_state import PROPAGATION_S_MAX, ReleasedAddress
+from dnslb.model.names import most_specific_zone, plain_name
+from dnslb.model.operator_commands import ANY_SCOPE, Command, Cordon, Override
+from dnslb.model.state.released_addresses import ReleasedAddress
+from dnslb.model.state.stored_state import PROPAGATION_S_MAX
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
@@ -47,6 +48,8 @@ class CacheEvidence(NamedTuple):
     """See `WallClockSteps.corrected`."""
     absent_since_wall: Mapping[tuple[str, str], float] = {}
     """Since when no name server returns an address for a released name, by name and address."""
+    inherited_ttl_expiries: Mapping[str, float] = {}
+    """See `ReplacedInstance.old_ttls`."""
 
     def event_wall(self, wall: float) -> float:
         return self.correct_time(wall, 0.0)
@@ -259,6 +262,8 @@ def _unlogged_cache_expiries(
     """Yield the cache expiries that the history of DNS changes does not show."""
     if (zone := status.zones.get(record.zone)) is not None:
         yield evidence.expiry_wall(zone.vanished_until.get((record.name, record.address), 0.0))
+    for scope in (plain_name(record.name), ANY_SCOPE):
+        yield evidence.expiry_wall(evidence.inherited_ttl_expiries.get(scope, 0.0))
     # A deleted RRset may store nothing, so the TTLs of the name's other RRsets count too.
     published = record.lb_view.published if record.lb_view else None
     is_deleted = record.key.rtype not in map(rtype_of, published or ())

@@ -7,13 +7,14 @@ show what the name servers return now, so they are queried when the TTL starts a
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 import trio
 
 from dnslb.daemon.commands import propagation_wait as waiting
 from dnslb.daemon.commands.affected_records import Record, with_wait_names
+from dnslb.daemon.commands.inherited_caches import old_ttl_expiries, with_withdrawals
 from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
@@ -21,6 +22,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command
+from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.concurrency import gather
@@ -43,6 +45,7 @@ class WaitSources:
     clock: Clock
     clock_steps: WallClockSteps
     query_name_servers: QueryNameServers
+    get_replaced_instances: Callable[[], Iterable[ReplacedInstance]]
 
 
 class PropagationWaiter:
@@ -77,7 +80,7 @@ class PropagationWaiter:
         """
         sources = self._sources
         while True:
-            status = sources.status.value
+            status = with_withdrawals(sources.status.value, sources.get_replaced_instances())
             revision = sources.status.revision
             if status.lease is None:
                 raise WaitInterrupted(
@@ -128,7 +131,8 @@ class PropagationWaiter:
             pair: now.wall - (now.boot - boot) for pair, boot in self._absent_since_boot.items()
         }
         correct_time = self._sources.clock_steps.corrected
-        return waiting.CacheEvidence(self._answers, correct_time, absent_since_wall)
+        inherited = old_ttl_expiries(self._sources.get_replaced_instances())
+        return waiting.CacheEvidence(self._answers, correct_time, absent_since_wall, inherited)
 
     def _returned_until_boot(self, records: list[Record]) -> Iterator[float]:
         """Yield when the name servers' last answers with a withdrawn address expire."""

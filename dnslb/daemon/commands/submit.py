@@ -36,6 +36,8 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.state.replaced_instances import ReplacedInstance
+from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
@@ -77,7 +79,10 @@ class DaemonOperations:
         self._post_event = post_event
         self._check_endpoints = check_endpoints
         clock_steps = WallClockSteps(clock.now())
-        self._wait_sources = WaitSources(status, clock, clock_steps, query_name_servers)
+        self._replaced_instances: tuple[ReplacedInstance, ...] = ()
+        self._wait_sources = WaitSources(
+            status, clock, clock_steps, query_name_servers, lambda: self._replaced_instances
+        )
         self._forecast = forecast
         self._ticket_counter = count(1)
         self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
@@ -94,6 +99,10 @@ class DaemonOperations:
     def observe_status(self, status: Status) -> None:
         """Note the time of a new status, to notice steps of the wall clock."""
         self._wait_sources.clock_steps.observe(status.at)
+
+    def observe_state(self, state: StoredState) -> None:
+        """Note the single instances that the cluster has replaced, whose TTLs still count."""
+        self._replaced_instances = tuple(state.facts.replaced_instances.values())
 
     def stop(self) -> None:
         """Reject further commands."""

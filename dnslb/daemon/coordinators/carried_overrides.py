@@ -1,7 +1,8 @@
-"""Moves a single instance's overrides and pauses into the cluster that replaces it.
+"""Moves a single instance's overrides, pauses and earlier TTLs into the cluster that replaces it.
 
-``dnslb cluster join`` leaves a `Handover` in the Raft directory, and the instance's ownership
-markers in the zones. The member sends both to its first leader, which stores them in one commit:
+``dnslb cluster join`` leaves a `Handover` in the Raft directory. If the instance has overrides, it
+also leaves its ownership markers in the zones. The member sends both to its first leader, which
+stores them in one commit:
 
 - No write precedes the overrides. A new cluster completes its bootstrap only after that commit
   (`election.raft.membership.bootstrap`), and a running one may not remove those markers before.
@@ -20,6 +21,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from dnslb.daemon.commands.inherited_caches import with_caches
 from dnslb.election import state_codec
 from dnslb.election.singleton import StateFileStore
 from dnslb.errors import CommandRefused, NoLeader, NotLeader, StoreError
@@ -68,23 +70,38 @@ async def carry_overrides(raft_dir: Path, send: SendToLeader, clock: Clock) -> N
         handover = msgspec.json.decode(await handover_path.read_bytes(), type=Handover)
         store = StateFileStore(Path(handover.state_path), clock)
         state = await store.read()
-        if await _send_until_stored(_to_parameters(handover, state), send):
-            log.info("the single instance's overrides are now the cluster's")
-        else:
-            # A later attempt could revive what the operator has repeated and cleared by then.
-            log.error(
-                "the leader runs an older release, and cannot take over from the single instance; "
-                "repeat its overrides (%s), and then run dnslb fence reset --all",
-                ", ".join(describe_overrides(state.operator)),
-            )
-        await store.propose(_removal_of(state))
-        await store.record_clean_stop()
+        commands = describe_overrides(state.operator)
+        instance = with_caches(handover.instance, state.checkpoint.owned, clock.now().wall)
+        if commands or instance != ReplacedInstance():
+            is_stored = await _send_until_stored(_to_parameters(handover.id, instance, state), send)
+            _log_outcome(commands, is_stored=is_stored)
+        if commands:
+            # Remove them even if the leader refused them. A later attempt could revive what the
+            # operator has repeated and cleared by then.
+            await store.propose(_removal_of(state))
+            await store.record_clean_stop()
         await handover_path.unlink()
     except (OSError, StoreError, msgspec.DecodeError) as error:
         log.warning(
-            "cannot move the overrides out of the single instance's state file: %s; check "
-            "dnslbctl overrides, and repeat any that is missing",
+            "cannot move the overrides and earlier TTLs out of the single instance's state file: "
+            "%s; check dnslbctl overrides, and repeat any that is missing",
             error,
+        )
+
+
+def _log_outcome(commands: list[str], *, is_stored: bool) -> None:
+    if is_stored:
+        log.info("the cluster has stored the single instance's overrides and earlier TTLs")
+    elif commands:
+        log.error(
+            "the leader runs an older release, and cannot take over from the single instance; "
+            "repeat its overrides (%s), and then run dnslb fence reset --all",
+            ", ".join(commands),
+        )
+    else:
+        log.warning(
+            "the leader runs an older release, so drain --wait does not wait for responses that "
+            "resolvers cached while the single instance was running"
         )
 
 
@@ -117,9 +134,11 @@ async def _send_until_stored(parameters: Mapping[str, str], send: SendToLeader) 
     return False
 
 
-def _to_parameters(handover: Handover, state: StoredState) -> dict[str, str]:
+def _to_parameters(
+    handover_id: str, instance: ReplacedInstance, state: StoredState
+) -> dict[str, str]:
     operator = OperatorState(state.operator.overrides, state.operator.pauses)
-    instances = {handover.id: handover.instance}
+    instances = {handover_id: instance}
     facts = Facts(overrides=state.facts.overrides, replaced_instances=instances)
     carried = StoredState(operator, facts=facts)
     return {"state": state_codec.to_bytes(state_codec.SavedState(carried)).decode()}

@@ -18,6 +18,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.coordinators.carried_journal import carry_journal
 from dnslb.daemon.coordinators.carried_overrides import (
     CARRY_PATH,
     carry_overrides,
@@ -66,7 +67,8 @@ class RaftCoordinator(Coordinator):
         self._has_config_errors = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
         self._has_receiver = _has_receiver(config)
-        self._raft_dir = raft.directory.parent
+        self._member_dir = raft.directory
+        self._keeps_journal = config.journal_s_max > 0
         self._clock = clock
         self._has_pending_handover = True
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
@@ -120,6 +122,9 @@ class RaftCoordinator(Coordinator):
     async def open(self) -> None:
         if self._is_participant:
             await self._listener.open()
+            if self._keeps_journal:
+                # This must end before the recorder creates its first file.
+                carry_journal(self._member_dir)
 
     async def serve(
         self,
@@ -141,7 +146,7 @@ class RaftCoordinator(Coordinator):
                     task_status.started()
 
     async def _carry_overrides(self) -> None:
-        await carry_overrides(self._raft_dir, self._send_overrides, self._clock)
+        await carry_overrides(self._member_dir.parent, self._send_overrides, self._clock)
         self._has_pending_handover = False
 
     async def _send_overrides(self, parameters: Mapping[str, str]) -> None:

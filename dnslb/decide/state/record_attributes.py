@@ -18,7 +18,8 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.state.stored_state import PROPAGATION_S_MAX, OwnedRRset, ReleasedAddress
+from dnslb.model.state.released_addresses import ReleasedAddress
+from dnslb.model.state.stored_state import PROPAGATION_S_MAX, OwnedRRset
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn records per RRset whose attributes are remembered."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
@@ -19,6 +19,7 @@ from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.state.facts import Facts, RecordFacts
 from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.released_addresses import ReleasedAddress
 
 UNCONFIRMED_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
@@ -26,17 +27,6 @@ LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
 PROPAGATION_S_MAX = 600.0
 """How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
-
-
-class ReleasedAddress(NamedTuple):
-    """An address that dnslb withdrew from a name that it has since released."""
-
-    name: str
-    address: str
-    ttl: int
-    """The longest TTL with which a name server may have served it last."""
-    until_wall: float
-    """The latest time at which a resolver may have it cached, including `PROPAGATION_S_MAX`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -419,6 +419,22 @@ def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
     assert dict(handover.instance.markers) == markers
 
 
+def test_join_without_overrides_releases_the_zones_and_still_leaves_a_handover(
+    workdir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new_cluster()
+    state_path = set_up_single_instance_with_drain(workdir)
+    state_path.unlink()
+    trio.run(StateFileStore(state_path, Clock()).record_clean_stop)
+    markers = {"example.org": FencingToken("example", 7, 0, "n")}
+    monkeypatch.setattr(single_instance_zone_handover, "_read_markers", lambda config: markers)
+    monkeypatch.setattr(single_instance_zone_handover, "_remove_markers", lambda _, m: m.clear())
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
+    content = (workdir / "there/state" / HANDOVER_FILE_NAME).read_bytes()
+    handover = msgspec.json.decode(content, type=Handover)
+    assert (handover.state_path, handover.instance.markers, markers) == (str(state_path), (), {})
+
+
 def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:
     new_cluster()
     (workdir / "there").mkdir()

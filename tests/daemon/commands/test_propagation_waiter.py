@@ -9,11 +9,16 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
+from dnslb.daemon.commands.inherited_caches import ENTRIES_MAX, with_caches
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
+from dnslb.model.dns.records import OldTtl, RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
-from dnslb.model.state.stored_state import ReleasedAddress
+from dnslb.model.state.facts import Facts
+from dnslb.model.state.released_addresses import ReleasedAddress
+from dnslb.model.state.replaced_instances import ReplacedInstance
+from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
@@ -115,6 +120,11 @@ class WaitRig:
     async def wait(self, timeout_s: float = 1000.0) -> CommandReply:
         command = Command("drain", (DRAINED_IP,), "kim", "new disk", wait=True)
         return await self._operations.perform(command, timeout_s)
+
+    def replace_single_instance(self, owned: dict[RRsetKey, OwnedRRset]) -> ReplacedInstance:
+        instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
+        self._operations.observe_state(StoredState(facts=Facts(replaced_instances={"1": instance})))
+        return instance
 
     async def serve_once(self, ttl: int) -> None:
         """Let a name server return the address to one of the verifier's queries."""
@@ -256,3 +266,45 @@ async def test_released_address_that_is_returned_again_restores_the_allowance(
         nursery.start_soon(return_address_later)
         assert (await rig.wait()).ok
     assert is_just_after(700)
+
+
+@pytest.mark.parametrize(
+    ("name", "served_ttl", "remaining_s", "expected_s"),
+    [
+        pytest.param(WWW, 0, 500, 500, id="running"),
+        pytest.param(f"{WWW}@inside", 0, 500, 500, id="named with its provider"),
+        pytest.param(WWW, 300, 0, 900, id="a name server may still serve it"),
+        pytest.param(WWW, 0, -1, 60, id="expired"),
+        pytest.param(f"api.{ZONE}", 0, 500, 60, id="another name"),
+    ],
+)
+async def test_ttl_that_a_replaced_single_instance_lowered_counts(
+    autojump_clock: MockClock, name: str, served_ttl: int, remaining_s: int, expected_s: int
+) -> None:
+    rig = WaitRig()
+    old_ttl = OldTtl(served_ttl, rig.clock.now().wall + remaining_s)
+    rrset = OwnedRRset(ZONE, 60, (DRAINED_IP,), old_ttl=old_ttl)
+    rig.replace_single_instance({RRsetKey(name, "A"): rrset})
+    assert (await rig.wait()).ok
+    assert is_just_after(expected_s)
+
+
+async def test_inherited_ttls_beyond_the_limit_still_count(autojump_clock: MockClock) -> None:
+    rig = WaitRig()
+    rrset = OwnedRRset(ZONE, 60, (DRAINED_IP,), old_ttl=OldTtl(0, rig.clock.now().wall + 500))
+    keys = [*(key(f"n{number}") for number in range(2 * ENTRIES_MAX)), key()]
+    assert len(rig.replace_single_instance(dict.fromkeys(keys, rrset)).old_ttls) == ENTRIES_MAX + 1
+    assert (await rig.wait()).ok
+    assert is_just_after(500)
+
+
+@pytest.mark.parametrize(("label", "expected_s"), [("www", 60), ("old", 200)])
+async def test_withdrawal_by_a_replaced_single_instance_waits_for_the_ttl_of_its_name(
+    autojump_clock: MockClock, label: str, expected_s: int
+) -> None:
+    rig = WaitRig()
+    withdrawn = ((DRAINED_IP, rig.clock.now().wall + 700),)
+    rrset = OwnedRRset(ZONE, expected_s, (OTHER_IP,), withdrawn=withdrawn)
+    rig.replace_single_instance({key(label): rrset})
+    assert (await rig.wait()).ok
+    assert is_just_after(expected_s)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 import trio
 
+from dnslb.daemon.coordinators.carried_journal import carry_journal
 from dnslb.daemon.coordinators.carried_overrides import (
     HANDOVER_FILE_NAME,
     Handover,
@@ -97,3 +99,30 @@ async def test_handover_to_an_older_leader_ends_with_the_commands_to_repeat(
     await carry_overrides(raft_dir, send, Clock())
     assert "repeat its overrides (drain 192.0.2.2), and then run dnslb fence reset" in caplog.text
     await assert_nothing_is_left(raft_dir)
+
+
+@pytest.mark.parametrize("can_link", [True, False])
+async def test_journal_is_copied_once_even_after_an_interrupted_attempt(
+    raft_dir: Path, monkeypatch: pytest.MonkeyPatch, can_link: bool
+) -> None:
+    if not can_link:
+        monkeypatch.setattr("os.link", Mock(side_effect=OSError("Invalid cross-device link")))
+    (raft_dir / "m1/journal.part").mkdir(parents=True)
+    (raft_dir / "journal").mkdir()
+    for name in ("00000001.jsonl", "00000002.jsonl"):
+        (raft_dir / "journal" / name).write_text(name)
+        carry_journal(raft_dir / "m1")
+    assert [path.read_text() for path in (raft_dir / "m1/journal").iterdir()] == ["00000001.jsonl"]
+    assert (raft_dir / "journal/00000001.jsonl").exists()
+
+
+async def test_journal_that_cannot_be_copied_only_causes_a_warning(
+    raft_dir: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    for function in ("os.link", "shutil.copy2"):
+        monkeypatch.setattr(function, Mock(side_effect=OSError("No space left on device")))
+    (raft_dir / "journal").mkdir()
+    (raft_dir / "journal/00000001.jsonl").touch()
+    carry_journal(raft_dir / "m1")
+    assert "No space left on device" in caplog.text
+    assert not list((raft_dir / "m1").iterdir())
