@@ -386,6 +386,9 @@ class Verifier(Protocol):
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Set the records that the zone's name servers should return; if empty, stop querying."""
 
+    def refresh_servers_nowait(self, zone: str) -> None:
+        """Look up the zone's name servers and their addresses again before the next query."""
+
     async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
         """Query all name servers of the zone for an RRset, and add what they returned earlier."""
 

@@ -210,6 +210,7 @@ class DnsVerifier:
         self._client = client
         self._clock = clock
         self.expect_nowait = watcher.expect_nowait
+        self.refresh_servers_nowait = watcher.refresh_servers_nowait
 
     async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
         question = Question(*key)

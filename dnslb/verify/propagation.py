@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 import random
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from itertools import islice
@@ -446,6 +447,13 @@ FileSerialsLookup = Callable[[str], tuple[int, int] | None]
 """Returns the oldest known and the latest serial of a zone's file, or None if it has no file."""
 
 
+class _CachedServers(NamedTuple):
+    servers: ZoneServers
+    expires_mono: float
+    refresh_count: int
+    """How many refreshes had been requested for the zone when the lookup began."""
+
+
 class PropagationWatcher:
     """Verifies that written records reach all name servers, with one task per zone and server.
 
@@ -473,7 +481,8 @@ class PropagationWatcher:
         self.reload_s = max(timeout_s, reload_s)
         self._is_serving_by_zone: dict[str, dict[NameServer, bool]] = {}
         self._watches_by_zone: dict[str, ZoneWatch] = {}
-        self._servers_by_zone: dict[str, tuple[ZoneServers, float]] = {}
+        self._servers_by_zone: dict[str, _CachedServers] = {}
+        self._refresh_counts = Counter[str]()
         self.view_detector = SplitViewDetector(server_finder, client)
         self._nursery: trio.Nursery | None = None
         self._send_report: OnReport | None = None
@@ -492,6 +501,12 @@ class PropagationWatcher:
         """
         if (watch := self._get_zone_watch(zone, should_create=bool(suspects))) is not None:
             watch.set_suspects(suspects)
+
+    def refresh_servers_nowait(self, zone: str) -> None:
+        """Look up the zone's name servers again; see `dnslb.ports.Verifier`."""
+        self._refresh_counts[zone] += 1
+        if (watch := self._watches_by_zone.get(zone)) is not None:
+            watch.restart()
 
     def suspects_in(self, zone: str) -> Collection[RRsetKey]:
         """Return the records passed to `set_suspects_nowait` that at least one name server still
@@ -553,16 +568,22 @@ class PropagationWatcher:
 
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
-        cache_entry = self._servers_by_zone.get(zone)
-        if cache_entry is not None and self.now_mono() < cache_entry[1] + SERVER_CACHE_TTL_S:
-            return cache_entry[0]
+        cached = self._servers_by_zone.get(zone)
+        refresh_count = self._refresh_counts[zone]
+        if (
+            cached
+            and cached.refresh_count == refresh_count
+            and self.now_mono() < cached.expires_mono
+        ):
+            return cached.servers
         try:
             zone_servers = await self._server_finder.find(zone)
         except NameServersUnknown:
-            if cache_entry is None:
+            if cached is None:
                 raise
-            zone_servers = cache_entry[0]
-        self._servers_by_zone[zone] = (zone_servers, self.now_mono())
+            zone_servers = cached.servers
+        expires_mono = self.now_mono() + SERVER_CACHE_TTL_S
+        self._servers_by_zone[zone] = _CachedServers(zone_servers, expires_mono, refresh_count)
         return zone_servers
 
 
@@ -583,7 +604,7 @@ class ZoneWatch:
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
         self._must_repeat_report = False
-        self._done_event = trio.Event()
+        self._interrupt = trio.Event()
         self.views = watcher.view_detector
 
     def is_in_file_serial_range(self, serial: int) -> bool:
@@ -653,12 +674,15 @@ class ZoneWatch:
         for server in self._watches.values():
             server.expect(updates, removed_keys, self.suspect_rrsets)
         if not self._expected:
-            self._done_event.set()
+            self._interrupt.set()
+
+    def restart(self) -> None:
+        """Get the list of name servers again, and continue with those."""
+        self._interrupt.set()
 
     async def run(self) -> None:
         """Poll the zone's name servers until no records remain to be verified."""
         while self._expected:
-            self._done_event = trio.Event()
             zone_servers = await self._find_servers()
             if zone_servers is not None:
                 await self._poll_servers(zone_servers)
@@ -669,13 +693,14 @@ class ZoneWatch:
         """
         attempt = 0
         while self._expected:
+            self._interrupt = trio.Event()
             try:
                 return await self._watch.find_servers(self.zone)
             except NameServersUnknown as error:
                 self._report_state(VerificationReport(self.zone, unverified=str(error)))
             attempt += 1
             with trio.move_on_after(_SERVER_LOOKUP_BACKOFF.delay_s(attempt, self._watch.jitter())):
-                await self._done_event.wait()
+                await self._interrupt.wait()
         return None
 
     async def _poll_servers(self, zone_servers: ZoneServers) -> None:
@@ -702,7 +727,7 @@ class ZoneWatch:
             for watch in self._watches.values():
                 nursery.start_soon(self._poll_server, watch)
             with trio.move_on_after(SERVER_CACHE_TTL_S):
-                await self._done_event.wait()
+                await self._interrupt.wait()
             nursery.cancel_scope.cancel()
 
     async def _poll_server(self, server: ServerWatch) -> None:
@@ -735,7 +760,7 @@ class ZoneWatch:
                     server.expect({}, {key})
         self._report_state(self._verification_report(servers, now_mono), tuple(confirmations))
         if not self._expected:
-            self._done_event.set()
+            self._interrupt.set()
 
     def _verification_report(
         self, servers: Collection[ServerWatch], mono: float

@@ -229,3 +229,30 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     (lag,) = harness.lagging_servers
     assert lag.serials == SerialComparison(7, 7, str(NS1))
     assert harness.reports[-1].served_ips == ((key(), (*OLD, *NEW_IPS)),)
+
+
+async def test_refresh_ends_the_polling_of_a_former_server(
+    start_verifier: StartVerifier, autojump_clock: MockClock
+) -> None:
+    harness = start_verifier(NS1, NS2)
+    harness.servers.set_records(NEW_IPS, servers=(NS1,))
+    harness.expect()
+    await trio.sleep(70)
+    assert harness.lagging_servers
+    harness.finder.result = ZoneServers((NS1,))
+    harness.watch.refresh_servers_nowait(ZONE)
+    await trio.sleep(1)
+    assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())
+
+
+async def test_refresh_retries_a_failing_lookup_once(
+    start_verifier: StartVerifier, autojump_clock: MockClock
+) -> None:
+    harness = start_verifier(NS1)
+    harness.finder.errors = ["the resolver is down"] * 99
+    harness.expect()
+    await trio.sleep(40)
+    lookup_count = harness.finder.lookup_count
+    harness.watch.refresh_servers_nowait(ZONE)
+    await trio.sleep(5)
+    assert harness.finder.lookup_count == lookup_count + 1

@@ -53,7 +53,7 @@ def is_settled(
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
         return not any(status.zones[zone].is_in_flight for zone in _selected_zones(status, scope))
     if command.kind == "sync":
-        zones = [status.zones[name] for name in _synced_zones(status, command)]
+        zones = [status.zones[name] for name in synced_zones(status, command)]
         is_sync_finished = all(_has_sync_finished(zone, since_wall) for zone in zones)
         return is_sync_finished and _IN_PROGRESS_TEXT not in _sync_blockers(status, command)
     if command.kind == "release" and command.delete:
@@ -372,26 +372,27 @@ _REPORTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
 """The kinds of alerts whose cause the result of a zone's sync already gives."""
 
 
-def _synced_zones(status: Status, command: Command) -> list[str]:
+def synced_zones(status: Status, command: Command) -> list[str]:
+    """Return the zones that a ``sync`` selects."""
     return sorted({zone for s in command.subjects or ("",) for zone in _selected_zones(status, s)})
 
 
 def is_sync_clean(status: Status, command: Command) -> bool:
     """Return whether the synced zones have the desired records, and no critical problem."""
-    has_error = any(status.zones[zone].error is not None for zone in _synced_zones(status, command))
+    has_error = any(status.zones[zone].error is not None for zone in synced_zones(status, command))
     return not (has_error or _sync_blockers(status, command) or _critical_alerts(status, command))
 
 
 def _sync_blockers(status: Status, command: Command) -> set[str]:
     """Return the reasons why names in the synced zones differ from their desired records."""
-    zones = frozenset(_synced_zones(status, command))
+    zones = frozenset(synced_zones(status, command))
     names = (name for name, lb_view in status.loadbalancers.items() if lb_view.zone in zones)
     return {reason for name in names if (reason := _out_of_sync_reason(status, name))}
 
 
 def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
     """Return the critical alerts, except those about zones that ``command`` does not sync."""
-    other_zones = status.zones.keys() - _synced_zones(status, command)
+    other_zones = status.zones.keys() - synced_zones(status, command)
     return [
         alert
         for alert in status.attention
@@ -437,7 +438,7 @@ def _describe_sync(status: Status, command: Command, since_wall: float) -> Itera
     for change in status.changes:
         if change.cause == "drift" and change.before != change.after:
             drifts[change.zone].append(change)
-    for name in _synced_zones(status, command):
+    for name in synced_zones(status, command):
         yield from _describe_zone(status, status.zones[name], lbs[name], drifts[name], since_wall)
     alerts = _critical_alerts(status, command)
     alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _REPORTED_KINDS)]

@@ -21,6 +21,7 @@ from dnslb.daemon.commands.outcome import (
     is_settled,
     is_sync_clean,
     published_addresses,
+    synced_zones,
 )
 from dnslb.daemon.commands.propagation_waiter import (
     PropagationWaiter,
@@ -66,12 +67,13 @@ class DaemonOperations:
         post_event: Callable[[Event], None],
         check_endpoints: Callable[[str], Awaitable[None]],
         query_name_servers: QueryNameServers,
+        refresh_name_servers: Callable[[str], None],
         forecast: Callable[[Sequence[Command]], Awaitable[CommandForecast]],
     ) -> None:
         """Create the command runner.
 
         ``check_endpoints`` health-checks the endpoints that match an operator's selector, and
-        waits for the results.
+        waits for the results. ``refresh_name_servers`` has a zone's name servers looked up again.
         """
         self.status = status
         self.log = log
@@ -83,6 +85,7 @@ class DaemonOperations:
         self._wait_sources = WaitSources(
             status, clock, clock_steps, query_name_servers, lambda: self._replaced_instances
         )
+        self._refresh_name_servers = refresh_name_servers
         self._forecast = forecast
         self._ticket_counter = count(1)
         self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
@@ -141,12 +144,7 @@ class DaemonOperations:
         limit = f"{round(timeout_s, 1):g} s"
         timeout_notes: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as timeout_scope:
-            if command.kind == "clear":
-                # Check the endpoint before clearing its override. The server was probably restarted
-                # during maintenance, so earlier results are out of date.
-                await self._check_endpoints(self._resolve_selector(command.subjects[0]))
-            if command.kind == "drain":
-                await self._wait_for_first_results(command, timeout_s)
+            await self._refresh_evidence(command, timeout_s)
             # A command that a member of an older release forwarded has no stamp yet.
             stamp = earliest_stamp(command.stamp, self._make_stamp(received_at.boot))
             reply = await self._submit(replace(command, stamp=stamp))
@@ -183,6 +181,17 @@ class DaemonOperations:
         if command.kind == "sync":
             is_clean = not timeout_notes and is_sync_clean(self.status.value, command)
         return CommandReply(True, (reply.sentence, *detail_lines, *timeout_notes), clean=is_clean)
+
+    async def _refresh_evidence(self, command: Command, timeout_s: float) -> None:
+        """Update the check results or name servers on which the command's outcome depends."""
+        if command.kind == "clear":
+            # The server was probably restarted during maintenance, so earlier results are outdated.
+            await self._check_endpoints(self._resolve_selector(command.subjects[0]))
+        elif command.kind == "drain":
+            await self._wait_for_first_results(command, timeout_s)
+        elif command.kind == "sync":
+            for zone in synced_zones(self.status.value, command):
+                self._refresh_name_servers(zone)
 
     def _resolve_selector(self, raw_selector: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""

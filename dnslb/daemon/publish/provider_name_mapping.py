@@ -298,6 +298,9 @@ class NameMappingVerifier:
             by_plain_key[plain_key] = expectation._replace(key=plain_key, rrset=rrset)
         self._verifier.expect_nowait(plain_name(zone), by_plain_key)
 
+    def refresh_servers_nowait(self, zone: str) -> None:
+        self._verifier.refresh_servers_nowait(plain_name(zone))
+
     async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
         return await self._verifier.query_now(plain_name(zone), _key(key, plain_name))
 

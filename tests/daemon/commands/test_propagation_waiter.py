@@ -25,6 +25,7 @@ from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
 from dnslb.verify.periodic import DnsVerifier
 from dnslb.verify.propagation import PropagationWatcher
+from dnslb.verify.servers import ZoneServers
 from tests.doubles.operations import (
     VERIFIED_ZONE,
     FakeOperations,
@@ -76,7 +77,8 @@ class WaitRig:
         history = AnswerHistory(self.clock)
         self.servers = RecordedNameServers(history)
         self.servers.set_records((OTHER_IP,))
-        watcher = PropagationWatcher(FakeServerFinder(NS1, NS2), self.servers, self.clock, 60.0)
+        self.finder = FakeServerFinder(NS1, NS2)
+        watcher = PropagationWatcher(self.finder, self.servers, self.clock, 60.0)
         self.verifier = DnsVerifier(watcher, self.servers, history, self.clock)
         now = self.clock.now()
         withdrawal = make_change(
@@ -106,6 +108,7 @@ class WaitRig:
             self._accept,
             self._check_endpoints,
             self.verifier.query_now,
+            self.verifier.refresh_servers_nowait,
             FakeOperations(status).forecast,
         )
 
@@ -125,6 +128,9 @@ class WaitRig:
         instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
         self._operations.observe_state(StoredState(facts=Facts(replaced_instances={"1": instance})))
         return instance
+
+    async def sync(self) -> None:
+        await self._operations.perform(Command("sync", (WWW,), "kim"), 1.0)
 
     async def serve_once(self, ttl: int) -> None:
         """Let a name server return the address to one of the verifier's queries."""
@@ -308,3 +314,16 @@ async def test_withdrawal_by_a_replaced_single_instance_waits_for_the_ttl_of_its
     rig.replace_single_instance({key(label): rrset})
     assert (await rig.wait()).ok
     assert is_just_after(expected_s)
+
+
+async def test_sync_makes_the_wait_query_a_renumbered_name_server(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    rig.finder.result = ZoneServers((NS2,))
+    assert (await rig.wait()).ok
+    rig.servers.fixed_response_by_server[NS2] = NO_RESPONSE
+    rig.finder.result = ZoneServers((NS1,))
+    assert not (await rig.wait(10.0)).ok
+    await rig.sync()
+    assert (await rig.wait(10.0)).ok

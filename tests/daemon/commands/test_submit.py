@@ -56,6 +56,7 @@ async def test_drain_waits_for_first_health_checks(
         put_event,
         recheck,
         no_name_servers,
+        pytest.fail,
         FakeOperations(status.value).forecast,
     )
     async with trio.open_nursery() as nursery:
@@ -93,6 +94,7 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
         put_event,
         recheck,
         no_name_servers,
+        pytest.fail,
         FakeOperations(status.value).forecast,
     )
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
