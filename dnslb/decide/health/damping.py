@@ -50,7 +50,8 @@ class FlapDamper:
     A flap is a failure soon after a recovery; the first publication is not a recovery. Each flap
     doubles `up-after`, up to five minutes, and each ten minutes without one halve it. By default,
     an address that has not flapped waits only if it failed several times within the hour. Failures
-    during an override are planned, and count as neither.
+    during an override are planned, and count as neither. An address that ``is_needed`` waits as if
+    it had never failed before.
     """
 
     state: VerdictState = "unknown"
@@ -79,6 +80,8 @@ class FlapDamper:
     """How long the address had been up when its health became unknown; 0 after it goes down."""
     is_overridden: bool = False
     """Whether an operator's override is active on the address."""
+    is_needed: bool = False
+    """Whether its name publishes no address that is up and not drained."""
     planned_failure: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
     known_mono: float = -math.inf
@@ -105,10 +108,10 @@ class FlapDamper:
 
     def up_after_s(self, policy: Policy, now_mono: float) -> float:
         """Return how long the address must be up before it counts as healthy."""
-        flap_count = self.flap_count(now_mono)
+        flap_count = 0 if self.is_needed else self.flap_count(now_mono)
         is_recovering = self.settled == "unhealthy" and not self.is_overridden
         if policy.returns_at_once and is_recovering and not flap_count:
-            return RECOVERY_DELAYS_S[self.recent_failure_count(now_mono)]
+            return 0.0 if self.is_needed else RECOVERY_DELAYS_S[self.recent_failure_count(now_mono)]
         base_s = float(policy.up_after_s)
         backoff_s = base_s * 2.0 ** min(flap_count, 30)
         return max(base_s, min(backoff_s, UP_AFTER_S_MAX))

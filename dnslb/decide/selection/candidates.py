@@ -3,7 +3,8 @@
 `resolve_address_states` applies the first steps of `safety.md` 4.3, in this order:
 
 1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`. An address that is
-   already in DNS does not wait for `up-after`, nor a withdrawn one for `down-after`.
+   already in DNS does not wait for `up-after`, nor a withdrawn one for `down-after`. Flaps lengthen
+   `up-after` only while DNS has an address that is up and not drained.
 2. `overrides`: force-down, force-up, drain, and then manual failback.
 3. `cordons`: a cordoned address is drained, unless DNS needs it.
 4. `standby_failback`: a recovered standby needs no failback approval.
@@ -15,7 +16,7 @@ The rules in `desired.py` then select among the results.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.decide.guard.total_outages import OutageTracker
@@ -91,6 +92,7 @@ def _build_candidates(
     for position, override in enumerate(overrides):
         if override and override.kind == "force-up":
             votes[position] = UP
+    is_name_covered = _publishes_working_address(health, votes, overrides, context)
     candidates = []
     for entry in health.addresses:
         address = entry.address
@@ -101,6 +103,7 @@ def _build_candidates(
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
+        damper.is_needed = not is_name_covered
         down_due_mono = math.inf
         if vote == "down":
             clock = context.failures[address]
@@ -118,6 +121,28 @@ def _build_candidates(
             AddressCandidate(address, priority, state, in_dns, healthy_mono, last_resort, wait_s)
         )
     return candidates
+
+
+def _publishes_working_address(
+    health: BalancerHealth,
+    votes: Sequence[int],
+    overrides: EndpointOverrides,
+    context: EvaluationContext,
+) -> bool:
+    """Return whether DNS has an address that is up and not drained. Unread records may have one."""
+    if context.dns_addrs is None:
+        return True
+    addresses = set(context.dns_addrs).difference(address for address, _ in health.lb.cordoned)
+    for entry in health.addresses:
+        if entry.address not in addresses:
+            continue
+        override = effective_override([overrides[p] for p in entry.positions] if overrides else ())
+        if override is not None and override.kind != "force-up":
+            continue
+        _, vote = entry.vote(health.lb, votes, is_forced_up=override is not None)
+        if vote == "up":
+            return True
+    return False
 
 
 def _is_withdrawn(name: str, address: str, context: EvaluationContext) -> bool:

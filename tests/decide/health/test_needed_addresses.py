@@ -1,0 +1,56 @@
+"""Safety rule 4.7: flap damping never causes an outage."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.decide.controller_sim import make_balancer, make_endpoint
+from tests.decide.interruptions import WWW, A, B, healthy_sim
+
+FALLBACK = "192.0.2.99"
+
+
+def with_damped_primary(**policy):
+    """Return a controller whose primary has just recovered from its fifth failure."""
+    standby = make_endpoint(f"tcp://{B}:80", priority=1)
+    sim = healthy_sim(make_balancer(WWW, A, standby, **{"returns_at_once": True, **policy}))
+    for _ in range(5):
+        sim.wait(90)
+        sim.vote_all({A: "down"})
+        sim.wait(1)
+        sim.vote_all({A: "up"})
+    sim.wait(1)
+    assert sim.dns(WWW) == (B,)
+    return sim
+
+
+def test_damping_delays_an_address_beside_one_that_is_up():
+    sim = with_damped_primary()
+    sim.wait(40)
+    assert sim.dns(WWW) == (B,)
+
+
+@pytest.mark.parametrize("policy", [{}, {"when_all_down": "fallback", "fallback": (FALLBACK,)}])
+@pytest.mark.parametrize("vote", ["down", "unknown"])
+def test_damped_address_returns_when_no_published_one_is_up(policy, vote):
+    sim = with_damped_primary(**policy)
+    sim.vote_all({B: vote})
+    assert "all-down" not in sim.alert_kinds()
+    sim.wait(1)
+    assert sim.dns(WWW) == (A,)
+
+
+def test_damped_address_replaces_an_overridden_one():
+    sim = with_damped_primary()
+    assert sim.command("force-down", B, insist=True).ok
+    sim.wait(1)
+    assert sim.dns(WWW) == (A,)
+
+
+def test_needed_address_still_waits_for_a_configured_up_after():
+    sim = with_damped_primary(returns_at_once=False, up_after_s=10, when_all_down="none")
+    sim.vote_all({B: "down"})
+    sim.wait(8)
+    assert sim.dns(WWW) == ()
+    sim.wait(2)
+    assert sim.dns(WWW) == (A,)
