@@ -54,6 +54,8 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
         name, addresses = failures[0]
         noun = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
+        if lbs[name].failing_since.keys().isdisjoint(addresses) and not failed_in_dns["names"]:
+            text += " (last seen down)"
         omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
         if omitted_name_count:
             text += f", and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"

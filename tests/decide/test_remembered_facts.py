@@ -114,7 +114,7 @@ def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes
             report_lag(sim)
     sim.wait(19.9)
     (sentence,) = blocked_sentences(sim)
-    assert sentence.startswith(f"{A} failed, is not known to have recovered, and may still be in")
+    assert sentence.startswith(f"{A} was last seen down, and may still be in")
     sim.wait(0.2)
     assert blocked_sentences(sim) == []
     sim.wait(2)
@@ -128,7 +128,7 @@ def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires()
     sim.wait(20 + 30)
     (sentence,) = blocked_sentences(sim)
     assert sentence == (
-        f"{A} failed, is not known to have recovered, and is still in {WWW}: the provider has not "
+        f"{A} was last seen down, and is still in {WWW}: the provider has not "
         "responded to the update yet"
     )
     sim.finish_writes()

@@ -20,6 +20,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
 from dnslb.decide.health.recoveries import Recoveries
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
@@ -30,6 +31,9 @@ from dnslb.model.votes.health import DOWN, UP
 FIRST_CHECKS_S = 5.0
 """How long unknown health is normal for new checks, whatever is remembered about an address."""
 _NO_FAILURES: Mapping[str, FailureClock] = {}
+
+Interruption = Literal["unknown", "anchors", "stall", "restart"]
+"""Why some of a failure's time has not counted towards `down-after`."""
 
 
 @dataclass(slots=True)
@@ -50,6 +54,7 @@ class FailureClock:
     counting_mono: float | None = None
     """Since when time counts towards `down-after`, moved forward by stalls; None while paused."""
     counting_wall: float = 0.0
+    interruptions: frozenset[Interruption] = frozenset()
 
     @property
     def is_continued(self) -> bool:
@@ -83,7 +88,8 @@ class FailureClock:
             self.counting_mono = now.mono
             self.counting_wall = now.wall
 
-    def pause(self, now: Now) -> None:
+    def pause(self, cause: Interruption, now: Now) -> None:
+        self.interruptions |= {cause}
         self.counted_s = self.down_s(now.mono)
         self.counting_mono = None
 
@@ -102,6 +108,10 @@ class FailureClocks:
     def of(self, name: str) -> Mapping[str, FailureClock]:
         """Return the clocks of a name, by address."""
         return self._by_name.get(name, _NO_FAILURES)
+
+    def last_seen_down(self, name: str) -> set[str]:
+        """Return a name's addresses whose last majority, in whichever process, was against them."""
+        return {*self.of(name), *self._grace_ends_by_name.get(name, ())}
 
     def observe(
         self,
@@ -139,7 +149,7 @@ class FailureClocks:
             if address in clocks and confirmed[address] == DOWN:
                 clocks[address].resume(now)
             elif address in clocks:
-                clocks[address].pause(now)
+                clocks[address].pause("anchors" if state == DOWN else "unknown", now)
         due_mono = self._count_remembered(lb.name, cast, stored, grace_ends, now)
         if not clocks:
             del self._by_name[lb.name]
@@ -197,7 +207,7 @@ class FailureClocks:
                 elif address in checked:
                     clock.expires_mono = math.inf
                 elif clock.expires_mono == math.inf:
-                    clock.pause(now)
+                    clock.pause("unknown", now)
                     clock.expires_mono = now.mono + FAILURE_EXPIRY_S
                 if lb is None:
                     clock.confirmed_mono = None
@@ -217,6 +227,7 @@ class FailureClocks:
             for clock in clocks.values():
                 if clock.counting_mono is not None:
                     clock.counting_mono = min(now.mono, clock.counting_mono + stalled_s)
+                    clock.interruptions |= {"stall"}
 
 
 def _confirm(
@@ -235,7 +246,12 @@ def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
     if stored is None:
         return FailureClock(now.mono, now.wall)
     age_s = stored.age_s + stored.elapsed_s(now)
-    return FailureClock(now.mono - age_s, now.wall - age_s, counted_s=stored.down_s)
+    return FailureClock(
+        now.mono - age_s,
+        now.wall - age_s,
+        counted_s=stored.down_s,
+        interruptions=frozenset({"restart"}),
+    )
 
 
 def failing_since(clocks: Mapping[str, FailureClock]) -> dict[str, float]:

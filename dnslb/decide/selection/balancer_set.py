@@ -286,6 +286,7 @@ class BalancerSet:
             started_mono=self._started_mono,
             is_new_name=self._is_new_name(name, dns_addrs or ()),
             stored_recovery=self._store.facts.recoveries.get(name),
+            last_seen_down=self.failures.last_seen_down(name),
         )
 
     def _is_new_name(self, name: str, dns_addrs: Iterable[str]) -> bool:

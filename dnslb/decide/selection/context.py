@@ -41,6 +41,8 @@ class EvaluationContext:
     """
     stored_recovery: StoredTimer | None = None
     """The name's row in `Facts.recoveries`."""
+    last_seen_down: Collection[str] = ()
+    """The addresses in ``failures``, and those whose failure is only remembered so far."""
     due_mono: float = math.inf
     recently_removed: tuple[str, ...] = ()
     """`LoadBalancerView.recently_removed`."""

@@ -1,4 +1,4 @@
-"""Keeps a step of the wall clock from changing the age of the stored timers (`safety.md` 4.15)."""
+"""Keeps downtime and steps of the wall clock from ageing the stored timers (`safety.md` 4.15)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from dnslb.model.state.stored_failures import StoredTimer
 class SteppedTimers:
     """Presents the rows that were stored before a step as if they had been stored after it.
 
-    A correction lasts until its row changes. The lease holder stores the corrected rows.
+    A time during which no instance ran counts as such a step. A correction lasts until its row
+    changes. The lease holder stores the corrected rows.
     """
 
     def __init__(self) -> None:
@@ -22,14 +23,22 @@ class SteppedTimers:
         self._stored_facts = self.facts
         # By table and key, each row as it is stored, and as it is corrected.
         self._corrections: dict[tuple[str, str], tuple[StoredTimer, StoredTimer]] = {}
+        self._started: Now | None = None
+
+    def start(self, now: Now) -> None:
+        """Record the start of this process; later calls have no effect."""
+        self._started = self._started or now
 
     def use_stored(self, facts: Facts) -> None:
         if facts is not self._stored_facts:
             self._stored_facts = facts
+            self._discount_downtime()
             self._apply_corrections()
 
     def on_clock_step(self, step_s: float, now: Now) -> None:
         """Correct the rows that had not expired before the wall clock moved by ``step_s``."""
+        if self._started is not None:
+            self._started = self._started._replace(wall=self._started.wall + step_s)
         unstepped = now._replace(wall=now.wall - step_s)
         for name in TIMER_TABLE_NAMES:
             for key, row in self.facts.table(name).items():
@@ -37,6 +46,19 @@ class SteppedTimers:
                     moved_row = replace(row, stored_wall=now.wall - row.elapsed_s(unstepped))
                     self._corrections[name, key] = (self._stored_facts.table(name)[key], moved_row)
         self._apply_corrections()
+
+    def _discount_downtime(self) -> None:
+        """Correct the rows that no instance was renewing when this process started."""
+        if (started := self._started) is None:
+            return
+        for name in TIMER_TABLE_NAMES:
+            for key, row in self._stored_facts.table(name).items():
+                correction = self._corrections.get((name, key))
+                if row.is_expired(started) or (correction and correction[0] == row):
+                    continue
+                if downtime_s := row.downtime_s(started.wall):
+                    moved_row = replace(row, stored_wall=row.stored_wall + downtime_s)
+                    self._corrections[name, key] = (row, moved_row)
 
     def _apply_corrections(self) -> None:
         tables: dict[str, dict[str, Any]] = {}

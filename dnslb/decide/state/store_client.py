@@ -202,7 +202,7 @@ class StoreClient:
 
     @property
     def facts(self) -> Facts:
-        """The facts as last stored, with their timers corrected for steps of the wall clock."""
+        """The facts as last stored, with their timers corrected for downtime and clock steps."""
         return self.timers.facts
 
     @property
@@ -253,6 +253,7 @@ class StoreClient:
         The in-memory decisions are replaced only on the first load or with ``force``, because on
         the leader they are newer than the stored ones.
         """
+        self.timers.start(now)
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=not self.is_loaded)
         self.undeclared.load_tombstones(state.checkpoint.found, now)

@@ -28,6 +28,7 @@ from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import EndpointView
 from dnslb.model.votes.health import Verdict
 
+LAST_SEEN_DOWN_SUFFIX = "; last seen down"
 _EffectiveState = Literal["living", "dead", "unknown", "drained"]
 _EFFECTIVE_STATES: Mapping[str, _EffectiveState] = {
     "healthy": "living",
@@ -54,6 +55,7 @@ class _AddressStatus(NamedTuple):
     """Whether the address is configured at several priorities and is healthy at one of them."""
     omission_reason: str
     """Why the address is not selected although it is healthy; otherwise ""."""
+    was_last_seen_down: bool
 
 
 _intern_address_status = lru_cache(maxsize=64)(_AddressStatus)
@@ -94,6 +96,7 @@ class EndpointSnapshot:
                 awaits_failback,
                 bool(address.roles) and c.state == "healthy" and damper.state == "up",
                 OMISSION_TEXTS.get(omission, "").format(priority=c.priority) if omission else "",
+                c.address in context.last_seen_down and damper.state == "unknown",
             )
 
     def views(self) -> tuple[EndpointView, ...]:
@@ -155,6 +158,8 @@ class EndpointSnapshot:
         text = _describe_votes(verdict, index, self._votes.details)
         if cause := describe_unable_agents(self._votes, index):
             text = f"{NO_MAJORITY_PREFIX} {cause}"
+        if verdict.state == "unknown" and address.was_last_seen_down:
+            text += LAST_SEEN_DOWN_SUFFIX
         if override is not None:
             site_prefix = f"its site {override.site} is " if override.site else ""
             text = f"{site_prefix}{describe_override(override)}; {text}"

@@ -274,6 +274,7 @@ class StatusBuilder:
             self._plan_queue,
             self._store.error,
             self._check_detector.problems_by_name,
+            self._balancers.failures,
             awaits_anchors=tally.states != self._balancers.vote_tally.states,
             is_attended=self._leadership.is_attended(context.now.mono),
         )

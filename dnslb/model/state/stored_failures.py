@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from dnslb.model.current_time import Now
 
@@ -32,6 +32,17 @@ class StoredTimer:
     stored_wall: float
     age_s: float
     """The seconds from the start of the condition until ``stored_wall``."""
+    renewal_s: float | None = field(default=None, kw_only=True)
+    """A running leader renews the row within this time, so that any longer gap is downtime.
+
+    None if that is not known, as with 0.6.0, or if no alert depends on it any more.
+    """
+
+    def downtime_s(self, started_wall: float) -> float:
+        """Return for how long no instance had run, when a process started at ``started_wall``."""
+        if self.renewal_s is None:
+            return 0.0
+        return max(0.0, started_wall - self.stored_wall - self.renewal_s)
 
     def elapsed_s(self, now: Now) -> float:
         """Return the seconds since the row was stored."""

@@ -126,12 +126,14 @@ def test_down_after_adds_up_over_restarts():
     sim = restarted(sim)
     sim.vote_all({A: "down", B: "up"})
     sim.wait(6.5)
+    stored_down_s = sim.state.facts.failures[f"{WWW} {A}"].down_s
+    assert 12 <= stored_down_s <= 13
     sim = restarted(sim)
     sim.wait(30)
     assert sim.dns(WWW) == (A, B)
     sim.vote_all({A: "down", B: "up"})
     assert sim.status.loadbalancers[WWW].down_since == {A: pytest.approx(failed_wall)}
-    assert_withdrawn_after(sim, 3)
+    assert_withdrawn_after(sim, 15 - stored_down_s)
     sim.wait(5)
     assert sim.state.facts.failures == {}
 
@@ -155,7 +157,7 @@ def test_stored_clock_of_a_lasting_failure_is_renewed_before_it_expires():
     sim = failing_sim(0)
     sim.vote_all({B: "down"})
     failed_wall = sim.now.wall
-    sim.wait(20)
+    sim.wait(70)
     commit_count = len(sim.commits)
     sim.wait(1000)
     assert len(sim.commits) == commit_count + 3

@@ -44,7 +44,7 @@ def test_new_leader_keeps_a_failure_that_it_missed():
     dispute(sim)
     take_over(sim)
     sim.wait(5)
-    assert blocked_sentences(sim)[0].startswith(f"{A} failed, is not known to have recovered")
+    assert blocked_sentences(sim)[0].startswith(f"{A} was last seen down")
     assert list(sim.state.facts.failures) == [f"{WWW} {A}"]
 
 

@@ -10,6 +10,7 @@ from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.check_detection import DetectionProblem
+from dnslb.decide.health.failure_clocks import FailureClocks, Interruption
 from dnslb.decide.status.alerts.balancers import check_detection_alert
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.instance import state_store_alert
@@ -19,6 +20,7 @@ from dnslb.decide.status.alerts.zones import (
     zone_lookup_alerts,
 )
 from dnslb.decide.status.detection_text import describe_detection_problem
+from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.watchdog.failover_watchdog import BlockedFailover
 from dnslb.decide.status.zone_view import describe_write_block
@@ -27,6 +29,13 @@ from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.views.status import NO_FACTS, LoadBalancerView, StatusAlert
+
+_INTERRUPTION_TEXTS: Mapping[Interruption, str] = {
+    "unknown": "periods of unknown health",
+    "anchors": "waits for the anchors",
+    "stall": "stalls of its process",
+    "restart": "a restart",
+}
 
 
 @dataclass(slots=True)
@@ -38,6 +47,7 @@ class FailoverAlertBuilder:
     plan_queue: PlanQueue
     store_error: str | None
     detection_problems: Mapping[str, DetectionProblem]
+    failures: FailureClocks
     awaits_anchors: bool
     """Whether some failures do not count yet, because the anchors must be checked again."""
     is_attended: bool
@@ -152,6 +162,14 @@ class FailoverAlertBuilder:
         failed = (dampers[address] for address in failover.addresses if address in dampers)
         return any(damper.state == "down" and damper.settled != "unhealthy" for damper in failed)
 
+    def _describe_interruptions(self, failover: BlockedFailover) -> str:
+        """Name what has kept dnslb from observing the failures for all of `down-after`."""
+        clocks = self.failures.of(failover.name)
+        causes = {c for a in failover.addresses if a in clocks for c in clocks[a].interruptions}
+        texts = [text for cause, text in _INTERRUPTION_TEXTS.items() if cause in causes]
+        problem = "dnslb has not been able to confirm the failure for long enough"
+        return f"{problem}, because of {' and '.join(texts)}" if texts else problem
+
     def _explain_kept_addresses(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
         balancer = self.context.balancers[failover.name]
@@ -167,7 +185,7 @@ class FailoverAlertBuilder:
         if is_listed and not failover.is_health_known:
             return _describe_lost_majority(view, failed_addrs)
         if self._awaits_down_after(failover):
-            return "down-after has not elapsed, because stalls and unknown health do not count"
+            return self._describe_interruptions(failover)
         if failover.stage != "all-published":
             return None if failed_addrs.isdisjoint(view.desired) else view.sentence
         if not failed_addrs.issuperset(view.desired):
@@ -178,7 +196,8 @@ class FailoverAlertBuilder:
 def _describe_lost_majority(view: LoadBalancerView, addresses: Collection[str]) -> str:
     """Say why the health of one of ``addresses`` is unknown."""
     endpoints = (e for e in view.endpoints if e.endpoint.address in addresses)
-    return next((e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence)
+    reason = next((e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence)
+    return reason.removesuffix(LAST_SEEN_DOWN_SUFFIX)  # The alert begins with that.
 
 
 def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[str]) -> str | None:
@@ -198,7 +217,8 @@ def _describe_problem(failover: BlockedFailover) -> str:
         return f"{name} cannot fail over, and a failure of {addrs} would go unnoticed"
     if not is_health_known:
         place = f"{verb} still in" if is_confirmed and stage != "name-server" else "may still be in"
-        return f"{addrs} failed, {verb} not known to have recovered, and {place} {name}"
+        past_verb = "was" if len(addresses) == 1 else "were"
+        return f"{addrs} {past_verb} last seen down, and {place} {name}"
     if not is_confirmed:
         return f"{addrs} {verb} down but may still be in {name}, so some clients may get errors"
     if stage == "all-published":

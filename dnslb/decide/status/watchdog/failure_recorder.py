@@ -2,12 +2,16 @@
 
 A normal failover is over before its clock would be stored, and so costs no extra commit. No DNS
 write waits for these commits, and their failure is not an alert.
+
+A row is renewed often while its alert is pending, so that the next process can tell the time that
+was observed from the time during which no instance ran.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from itertools import islice
 
 from dnslb.decide.events_and_actions import Commit
@@ -15,7 +19,7 @@ from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S, FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
@@ -36,6 +40,8 @@ ROWS_MAX = 250
 _LAG_ITEMS_MAX = 4
 """The most name servers, and the most addresses, in one `StoredLag`."""
 _REFRESH_S = FAILURE_EXPIRY_S / 2
+_RENEWAL_SHARE = 0.1
+"""A timer is renewed after this share of its age, which is the most that downtime can add to it."""
 _RETRY_DELAY_S = 8.0
 _COMPARE_INTERVAL_S = 0.2
 
@@ -159,7 +165,9 @@ class FailureRecorder:
         old_rows = {n: row for n, row in stored_rows if outages.is_current_recovery(n, row, now)}
         starts = ((name, outages.recovery_mono(name)) for name in watchdog.published_failures)
         since_by_name = {name: mono for name, mono in starts if mono < math.inf}
-        return self._timer_rows(old_rows, since_by_name, lambda _: True, STORE_INTERVAL_S, now)
+        rows = self._timer_rows(old_rows, since_by_name, lambda _: True, STORE_INTERVAL_S, now)
+        # A grace period is time for the servers, so it also runs while dnslb does not.
+        return ((name, replace(row, renewal_s=None)) for name, row in rows)
 
     def _lag_rows(self, timers: Mapping[str, StoredTimer]) -> Iterator[tuple[str, StoredLag]]:
         """Add the name servers' last responses to the timers of the lagging RRsets."""
@@ -170,7 +178,10 @@ class FailureRecorder:
             failed_first = sorted((v not in clocks, v) for v in response.withdrawn_values)
             values = tuple(value for _, value in failed_first[:_LAG_ITEMS_MAX])
             servers = response.servers[:_LAG_ITEMS_MAX]
-            yield str(key), StoredLag(timer.stored_wall, timer.age_s, servers, values)
+            row = StoredLag(
+                timer.stored_wall, timer.age_s, servers, values, renewal_s=timer.renewal_s
+            )
+            yield str(key), row
 
     def _timer_rows(
         self,
@@ -186,18 +197,19 @@ class FailureRecorder:
         """
         for key, row in old_rows.items():
             if key in since_by_key:
-                is_outdated = self._is_outdated(row, now)
+                is_outdated = row.renewal_s is None or self._is_outdated(row, now)
                 yield key, _to_timer(since_by_key[key], now) if is_outdated else row
             elif awaits_evidence(key) and not row.is_expired(now):
                 self._is_reached(now.mono + row.remaining_s(now), now)
-                yield key, row
+                # Nothing renews it, which the next process must not take for downtime.
+                yield key, replace(row, renewal_s=None)
         for key, since_mono in since_by_key.items():
             if key not in old_rows and self._is_reached(since_mono + delay_s, now):
                 yield key, _to_timer(since_mono, now)
 
     def _is_outdated(self, row: StoredTimer, now: Now) -> bool:
-        """Return whether a row must be renewed, so that it does not expire."""
-        refresh_mono = now.mono + _REFRESH_S - row.elapsed_s(now)
+        """Return whether a row must be renewed, or else would expire or suggest downtime."""
+        refresh_mono = now.mono + (row.renewal_s or _REFRESH_S) - row.elapsed_s(now)
         return self._is_reached(refresh_mono, now) or row.is_expired(now)
 
     def _current_rows(
@@ -240,7 +252,7 @@ class FailureRecorder:
             # Count from the failure: a new leader's deadline may be younger than this delay, and so
             # may every later leader's.
             if self._is_reached(clock.since_mono + STORE_INTERVAL_S, now):
-                yield key, _to_row(clock, deadlines.get(name, {}).get(address), now)
+                yield key, self._to_row(name, clock, deadlines.get(name, {}).get(address), now)
 
     def _renew(
         self, key: str, row: StoredFailure, watchdog: FailoverWatchdog, now: Now
@@ -255,7 +267,7 @@ class FailureRecorder:
             or self._propagation.is_unverified(str(RRsetKey(name, rtype_of(address))))
         )
         if self._balancers.failures.recoveries.has_recovered(name, address, row, now):
-            return _to_row(clock, deadline, now) if clock and may_be_served else None
+            return self._to_row(name, clock, deadline, now) if clock and may_be_served else None
         # With many names, the watchdog starts a deadline later than the clock.
         if (
             clock is None
@@ -266,7 +278,7 @@ class FailureRecorder:
         if not may_be_served:
             return None
         is_current = self._is_current(row, name, clock, deadline, now)
-        return row if is_current else _to_row(clock, deadline, now)
+        return row if is_current else self._to_row(name, clock, deadline, now)
 
     def _is_current(
         self,
@@ -290,6 +302,29 @@ class FailureRecorder:
             return True
         return not self._is_reached(clock.due_mono(row.down_s + STORE_INTERVAL_S), now)
 
+    def _to_row(
+        self, name: str, clock: FailureClock, deadline: WithdrawalDeadline | None, now: Now
+    ) -> StoredFailure:
+        """Return the row of a failure. Without a ``deadline``, no withdrawal is pending."""
+        age_s = now.mono - clock.since_mono
+        late_s = None if deadline is None else deadline.late_s(now.mono)
+        paused_s = deadline.paused_s if deadline is not None and late_s is None else 0.0
+        unchecked_s = clock.unchecked_s(now.mono)
+        balancer = self._balancers.by_name.get(name)
+        down_after_s = 0.0 if balancer is None else balancer.lb.policy.down_after_s
+        overdue_s = age_s - down_after_s if late_s is None else late_s
+        is_alert_pending = overdue_s < allowed_delay_s(waited_s=math.inf)
+        return StoredFailure(
+            stored_wall=round(now.wall, 3),
+            age_s=round(age_s, 3),
+            renewal_s=STORE_INTERVAL_S if is_alert_pending else None,
+            down_s=round(clock.down_s(now.mono), 3),
+            late_s=None if late_s is None else round(late_s, 3),
+            paused_s=round(paused_s, 3),
+            is_withdrawn=deadline is None,
+            unchecked_s=None if unchecked_s is None else round(unchecked_s, 3),
+        )
+
     def _is_reached(self, due_mono: float, now: Now) -> bool:
         """Return whether a time has come; if not, schedule another look for then."""
         if now.mono < due_mono:
@@ -298,19 +333,6 @@ class FailureRecorder:
 
 
 def _to_timer(since_mono: float, now: Now) -> StoredTimer:
-    return StoredTimer(round(now.wall, 3), round(now.mono - since_mono, 3))
-
-
-def _to_row(clock: FailureClock, deadline: WithdrawalDeadline | None, now: Now) -> StoredFailure:
-    """Return the row of a failure. Without a ``deadline``, no withdrawal is pending."""
-    late_s = None if deadline is None else deadline.late_s(now.mono)
-    unchecked_s = clock.unchecked_s(now.mono)
-    return StoredFailure(
-        stored_wall=round(now.wall, 3),
-        age_s=round(now.mono - clock.since_mono, 3),
-        down_s=round(clock.down_s(now.mono), 3),
-        late_s=None if late_s is None else round(late_s, 3),
-        paused_s=round(deadline.paused_s, 3) if deadline is not None and late_s is None else 0.0,
-        is_withdrawn=deadline is None,
-        unchecked_s=None if unchecked_s is None else round(unchecked_s, 3),
-    )
+    age_s = now.mono - since_mono
+    renewal_s = min(max(STORE_INTERVAL_S, age_s * _RENEWAL_SHARE), _REFRESH_S)
+    return StoredTimer(round(now.wall, 3), round(age_s, 3), renewal_s=round(renewal_s, 3))

@@ -174,7 +174,7 @@ def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
     assert f"{A} is down but still returned for {WWW}" in failover_blocked_alerts(sim)[0].sentence
     assert "name server ns2" in failover_blocked_alerts(sim)[0].sentence
     sim.vote_all("unknown")
-    assert "is not known to have recovered" in failover_blocked_alerts(sim)[0].sentence
+    assert "was last seen down" in failover_blocked_alerts(sim)[0].sentence
     sim.feed(PublicationChecked(VerificationReport("example.org")))
     assert failover_blocked_alerts(sim) == []
 
@@ -654,7 +654,7 @@ def test_lasting_loss_of_the_majority_does_not_end_the_alert():
     for _ in range(12):
         sim.wait(10)
         (alert,) = failover_blocked_alerts(sim)
-        assert alert.sentence.startswith(f"{A} failed, is not known to have recovered")
+        assert alert.sentence.startswith(f"{A} was last seen down")
     sim.vote_all("up")
     assert failover_blocked_alerts(sim) == []
 

@@ -51,6 +51,14 @@ def assert_fires_after(sim: ControllerSim, delay_s: float) -> str:
     return sentence
 
 
+def assert_fires_between(sim: ControllerSim, earliest_s: float, latest_s: float) -> None:
+    """Allow for the first two seconds of each downtime, which may or may not count."""
+    sim.wait(earliest_s - 0.1)
+    assert blocked(sim) == []
+    sim.wait(latest_s - earliest_s + 0.2)
+    assert len(blocked(sim)) == 1
+
+
 def test_new_ports_for_both_addresses_do_not_move_the_deadline():
     sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
     for port in range(81, 85):
@@ -60,7 +68,7 @@ def test_new_ports_for_both_addresses_do_not_move_the_deadline():
         sim.feed(SettingsChanged(settings(lb)))
         sim.wait(8)
     sim.vote_all({A: "down", B: "up"})
-    assert assert_fires_after(sim, 5).endswith("stalls and unknown health do not count")
+    assert assert_fires_after(sim, 5).endswith("because of periods of unknown health")
 
 
 def test_failure_that_loses_its_majority_is_reported_until_the_address_recovers():
@@ -68,7 +76,7 @@ def test_failure_that_loses_its_majority_is_reported_until_the_address_recovers(
     sim.vote_all({A: "down"})
     sim.vote_all({A: "unknown"})
     assert assert_fires_after(sim, 45) == (
-        f"{A} failed, is not known to have recovered, and is still in {WWW}: health is unknown, "
+        f"{A} was last seen down, and is still in {WWW}: health is unknown, "
         "because no agent has a usable check result"
     )
     sim.vote_all({A: "up"})
@@ -206,7 +214,7 @@ def test_restarts_add_only_the_waits_that_the_last_process_has_seen(drift, capab
         sim.wait(8)
         assert blocked(sim) == []
         sim = restarted(sim)
-    assert_fires_after(sim, 10 + wait_s)
+    assert_fires_between(sim, 10 + wait_s, 14 + wait_s)
 
 
 def test_restart_keeps_the_deadlines_of_more_names_than_one_pass_evaluates(monkeypatch):
@@ -219,12 +227,12 @@ def test_restart_keeps_the_deadlines_of_more_names_than_one_pass_evaluates(monke
     assert len(blocked(sim)) == 4
 
 
-def test_deadline_starts_although_no_process_runs_at_the_end_of_down_after():
+def test_downtime_at_the_end_of_down_after_does_not_start_the_deadline():
     sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
     sim.vote_all({A: "down"})
     sim.wait(14)
     sim.now = sim.now.advanced_by(14)
-    assert_fires_after(restarted(sim), 15)
+    assert_fires_between(restarted(sim), 29, 31)
 
 
 def test_deadline_runs_while_a_new_process_has_no_votes_for_the_alternative():
@@ -235,7 +243,7 @@ def test_deadline_runs_while_a_new_process_has_no_votes_for_the_alternative():
         sim = restarted(sim, alternative_vote="unknown")
         sim.wait(3)
         sim.vote_all({B: "up"})
-    assert_fires_after(sim, 11)
+    assert_fires_between(sim, 11, 17)
 
 
 def test_paused_deadline_continues_after_a_restart():
@@ -280,7 +288,7 @@ def test_stored_failure_is_reported_but_not_withdrawn_while_its_health_stays_unk
     sim.wait(100)
     for _ in range(2):
         sim = restarted_without_votes(sim)
-        assert assert_fires_after(sim, 5).startswith(f"{A} failed, is not known to have recovered")
+        assert assert_fires_after(sim, 5).startswith(f"{A} was last seen down")
         sim.wait(700)
         assert blocked(sim)
     assert sim.dns(WWW) == (A, B)
