@@ -473,6 +473,11 @@ class Kind(StrEnum):
         may_affect_clients=True)
     SIGNATURES_ENDED = Entry("signatures-ended", "DNSSEC signatures expired", WARNING, "zone",
         "DNSSEC signatures have expired.", "Sign the zone again.")
+    STEERING = Entry("steering", "broken steering record", CRITICAL, "name",
+        "For a [steered name](../guides/weights-and-geo.md), a name server keeps "
+        "returning an error, no records, or records that the pools do not explain.",
+        "Restore the record, or fix that server.",
+        may_affect_clients=True, is_shared=True)
     DEAD_HINT = Entry("dead-hint", "failed address in HTTPS record", WARNING, "name",
         "An [HTTPS record](../providers/README.md#addresses-in-https-records) points browsers to "
         "a failed address.",

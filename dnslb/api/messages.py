@@ -237,6 +237,26 @@ class DeadInDns(TypedDict):
     """At most twenty of the affected names, oldest failure first."""
 
 
+class SteeredPool(TypedDict):
+    """One pool of a steered name."""
+
+    name: str
+    weight: int | None
+    clients: list[str] | None
+    share: str
+    """The configured percentage or clients, for display; "" if the name is only watched."""
+    published: list[str] | None
+
+
+class Steered(TypedDict):
+    """A name whose record chooses among pools. It is "inactive" while it is a load balancer."""
+
+    name: str
+    state: Literal["verified", "unverified", "broken", "inactive"]
+    sentence: str
+    pools: list[SteeredPool]
+
+
 class Answers(TypedDict):
     """A summary of what DNS currently serves.
 
@@ -254,6 +274,7 @@ class Answers(TypedDict):
     asked_zones: NotRequired[int]
     """The number of zones whose name servers can be queried."""
     impact: NotRequired[Impact]
+    steered: NotRequired[list[Steered]]
 
 
 class Status(TypedDict):
@@ -308,6 +329,8 @@ class Status(TypedDict):
     impact: NotRequired[Impact]
     flapping: NotRequired[Flapping | None]
     incidents: NotRequired[list[Incident]]
+    steered: NotRequired[list[Steered]]
+    """At most twenty steered names, worst first; missing if there are none."""
     leader_seen_at: NotRequired[str | None]
     """While there is no leader, when this instance last had one; otherwise null."""
 
@@ -533,6 +556,8 @@ class Why(TypedDict):
 
     Present only if ``name`` by itself matches load balancers at several providers.
     """
+    steered: NotRequired[list[Steered]]
+    """The name itself if ``rule`` is "steered"; otherwise the names that have it as a pool."""
     blockers: NotRequired[list[str]]
     """Each reason why the name cannot fail over, with its fix; missing if none is known."""
     notes: NotRequired[list[str]]

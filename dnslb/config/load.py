@@ -37,6 +37,7 @@ from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.name_tables import read_name_tables
 from dnslb.config.tables.notify import NotifyConfig, read_notify_table
 from dnslb.config.tables.octodns_table import OctodnsTable, read_octodns_table
+from dnslb.config.tables.steer_tables import read_steer_tables
 from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
 from dnslb.errors import Problem
@@ -85,7 +86,27 @@ def load_config(
     config = replace(config, name_tables=name_tables, lb_errors=tuple(map(str, errors)))
     config = with_providers(config, provider_tables, problems) if provider_tables else config
     _check_proxy_is_available(config, problems)
-    return config
+    return _with_steered_names(config, values, problems, tolerant=is_startup)
+
+
+def _with_steered_names(
+    config: Config, values: SettingValues, problems: ProblemCollector, *, tolerant: bool
+) -> Config:
+    """Add the ``[steer]`` tables, which can be judged only against valid pools and providers."""
+    document = values.document
+    if document is None or "steer" not in document.values:
+        return config
+    names = read_steer_tables(
+        document.values["steer"],
+        FromFile(document, ("steer",)),
+        config.loadbalancers,
+        lambda name: {cfg.provider_name: cfg.provider or "" for cfg in config.providers_for(name)},
+        problems,
+        isolates_errors=tolerant,
+    )
+    problems.raise_if_errors()
+    errors = (*config.lb_errors, *(steered.fault for steered in names if steered.fault))
+    return replace(config, steered_names=names, lb_errors=errors, warnings=problems.warnings)
 
 
 def _check_proxy_is_available(config: Config, problems: ProblemCollector) -> None:

@@ -84,6 +84,6 @@ def steering_hint(key: str) -> str:
     if key.lower() not in ("weight", "weights", "geo", "geoip", "region", "regions"):
         return ""
     return (
-        "; dnslb gives all clients the same records, but your name server can steer them by weight "
-        "or location: see docs/guides/weights-and-geo.md"
+        "; to split clients by weight or location, list load balancers as pools in a [steer] "
+        "table: see docs/guides/weights-and-geo.md"
     )

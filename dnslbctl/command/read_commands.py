@@ -270,6 +270,7 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
         from dnslbctl.state import name_matching  # noqa: PLC0415
 
         lb_names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
+        lb_names += [entry["name"] for entry in session.get("/status").value.get("steered", ())]
         if (name := name_matching.resolve_partial_name(text, lb_names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:

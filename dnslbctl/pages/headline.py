@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.alert_kinds import Kind
 from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.pages.steering import unverified_steering
 from dnslbctl.state.quorum import is_unreachable, voters_of
 from dnslbctl.text.output import count
 
@@ -54,6 +55,8 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
         return Headline("DEGRADED", "warn", detail)
     if base_headline.label == HEALTHY_LABEL and Kind.RELOAD_UNTESTED in alert_kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
+        return Headline("UNVERIFIED", "warn", detail)
+    if base_headline.label == HEALTHY_LABEL and (detail := unverified_steering(status)):
         return Headline("UNVERIFIED", "warn", detail)
     return base_headline
 

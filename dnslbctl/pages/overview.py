@@ -14,6 +14,7 @@ from dnslbctl.pages.status import (
     dns_addresses_text,
     up_label,
 )
+from dnslbctl.pages.steering import steering_rows
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
@@ -54,6 +55,7 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
         ("withdrawal", _failover_times_line(model, context)),
         ("last read", _last_zone_read_line(model.status, context)),
         ("overrides", _overrides_line(model.overrides, context)),
+        *((label, [span]) for label, span in steering_rows(model.status)),
     )
     return [[(f"{title:10}  ", "dim"), *line] for title, line in sections if line]
 

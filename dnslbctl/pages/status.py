@@ -19,6 +19,7 @@ from dnslbctl.pages.alerts import (
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
 from dnslbctl.pages.members import quorum_summary
+from dnslbctl.pages.steering import steering_rows
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATE_STYLE,
@@ -87,6 +88,7 @@ def status_page(
         rows.append(("flapping", (flap_text, "warn")))
     rows += _override_rows(status)
     rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]
+    rows += steering_rows(status)
     rows += _cluster_rows(status, members)
     rows += _change_rows(status, changes)
     rows += [("zone", _zone_cell(zone, status)) for zone in status["zones"][:20]]

@@ -13,6 +13,7 @@ from dnslbctl.pages.endpoints import (
     namer,
     summarize_votes,
 )
+from dnslbctl.pages.steering import steered_name_page
 from dnslbctl.state.endpoint_filters import RANK_HEALTHY, endpoint_urgency, sort_endpoints
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import (
@@ -62,6 +63,8 @@ def why_page(
     every vote is then listed, and no change is shown as in progress. `rejected` has the ids of
     the held changes that an operator rejected.
     """
+    if resp["rule"] == "steered":
+        return steered_name_page(resp["steered"][0], terminal)
     is_old = not (resp["endpoints"] or resp.get("sources") or (resp["frozen"] and not is_past))
     lines = [_title(resp, now, terminal, is_history_only=is_old), *_explanation(resp, terminal), ""]
     lines += table(("", ""), _summary_rows(resp, now, is_past=is_past), terminal)
@@ -82,6 +85,8 @@ def why_page(
             lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, is_past=is_past)]
     if up_endpoints:
         lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, resp, terminal), terminal)]
+    for steered in resp.get("steered", ()):
+        lines += ["", *steered_name_page(steered, terminal)]
     if is_old:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if old_changes := [change for change in resp["changes"] if change not in open_changes]:
