@@ -26,6 +26,7 @@ from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterVi
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.steering import ServerFinding, SteeringProbe
 from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
 from dnslb.model.votes.availability import HealthHistory
@@ -391,6 +392,9 @@ class Verifier(Protocol):
 
     async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
         """Query all name servers of the zone for an RRset, and add what they returned earlier."""
+
+    async def check_steering(self, zone: str, probe: SteeringProbe) -> list[ServerFinding]:
+        """Query a steered name at each name server of the zone that can be reached from here."""
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         """Query the name servers until cancelled, and pass each new result to ``on_report`` once.

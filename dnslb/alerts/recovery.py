@@ -108,6 +108,8 @@ def may_still_be_true(
     """
     kind, subject = key
     entry = entry_of(kind)
+    if kind == Kind.STEERING:
+        return subject in status.steered and status.steered[subject].state == "unverified"
     if kind == Kind.DECLARATION_REFUSED:
         return bool(status.unreadable_sources)
     if kind in (Kind.AGENT_SUSPECT, Kind.AGENT_SILENT):

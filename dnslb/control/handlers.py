@@ -52,6 +52,7 @@ from dnslb.control.serializers import (
     to_json,
 )
 from dnslb.control.served_records import served_dns_message
+from dnslb.control.steered_names import steered_why_message
 from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreamer, with_leader_data
 from dnslb.control.why import absence_reason, parse_past_time, why_message_at
 from dnslb.errors import (
@@ -67,6 +68,7 @@ from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.election.cluster import Backup
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.steering import SteeredView
 from dnslb.model.views.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
 from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, Router, ServerRequest
@@ -241,7 +243,8 @@ class ControlHandlers:
                 history = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
                 return _with_gap_warning(self._json(history.value), history.missing)
         try:
-            self._get_lb_view(name)
+            if self._find_steered(name, request.parameters) is None:
+                self._get_lb_view(name)
         except ObjectNotFound as error:
             return await self._explain_unknown_name(request, _parse_lb_name(name), error)
         return await self._read_from_leader_or_local(request, self._why_chunks)
@@ -263,9 +266,12 @@ class ControlHandlers:
         return Response(200, body, headers=self._headers())
 
     async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        lb = self._get_lb_view(unquote(path.rpartition("/")[2]))
+        name = unquote(path.rpartition("/")[2])
         now = self._clock.now()
         status = self._operations.status.value
+        if (steered := self._find_steered(name, parameters)) is not None:
+            return iter((to_json(steered_why_message(status, steered, now)) + b"\n",))
+        lb = self._get_lb_view(name)
         time_text = parameters.get("at")
         at_wall = now.wall if time_text is None else parse_past_time(time_text, now)
         message = why_message_at(status, lb, at_wall, now, self._built_in_agent)
@@ -527,6 +533,14 @@ class ControlHandlers:
             raise ObjectNotFound(f"{plain_name(name)} exists at several providers; {advice}")
         return name
 
+    def _find_steered(self, text: str, parameters: Mapping[str, str]) -> SteeredView | None:
+        """Return the steered name that ``why`` asks for, if any. Only its present is known."""
+        name = self._resolve_name(text)
+        status = self._operations.status.value
+        if name in status.loadbalancers or "at" in parameters:
+            return None
+        return status.steered.get(plain_name(name))
+
     def _get_lb_view(self, text: str) -> LoadBalancerView:
         """Return the load balancer for any spelling of its name.
 
@@ -576,6 +590,10 @@ def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes
 
 def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:
     """Return the error for an unknown name, which may be a released name or only a first label."""
+    if name in status.steered:
+        return ObjectNotFound(
+            f"{name} is a steered name; use one of its pools, which dnslbctl why {name} lists"
+        )
     refusals = "; ".join(status.get_refusals(plain_name(name)))
     if released_names := [lb for lb in status.released_names if f"{lb}.".startswith(f"{name}.")]:
         origin = "declared" if table_of(released_names[0], status.name_tables) else "configured"

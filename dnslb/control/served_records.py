@@ -11,6 +11,7 @@ from typing import NamedTuple
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.control.client_impact import client_impact
+from dnslb.control.steered_names import steered_messages
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.views.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
@@ -21,12 +22,15 @@ LISTED_NAMES_MAX = 20
 def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
     failed_in_dns = _failed_in_dns_message([*_failed_addresses_in_dns(status)])
-    return {
+    message: messages.Answers = {
         "dns": _dns_state(status),
         "dead_in_dns": failed_in_dns,
         "impact": client_impact(status, failed_in_dns),
         "asked_zones": sum(zone.unverified is None for zone in status.zones.values()),
     }
+    if status.steered:
+        message["steered"] = steered_messages(status, status.steered.values())
+    return message
 
 
 def _dns_state(status: Status) -> messages.DnsState:

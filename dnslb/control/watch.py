@@ -24,6 +24,7 @@ from dnslb.control.history.load_recent_changes import (
     applied_in_last_hour,
 )
 from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
+from dnslb.control.steered_names import with_leader_results
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
@@ -483,6 +484,8 @@ def with_leader_data(
         new_status["asked_zones"] = served_dns.get("asked_zones", 0)
         if "impact" in served_dns:
             new_status["impact"] = served_dns["impact"]
+        if steered := served_dns.get("steered"):
+            new_status["steered"] = with_leader_results(message.get("steered", ()), steered)
     return new_status
 
 

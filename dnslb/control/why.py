@@ -24,6 +24,7 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.served_records import served_addresses
 from dnslb.control.shallow_http_check_notes import shallow_check_notes
+from dnslb.control.steered_names import names_using_pool
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import NameTable, describe_origin
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -68,6 +69,8 @@ def why_message(
         "provider": "" if zone is None else zone.provider,
         "sources": list(lb.sources),
     }
+    if steered := names_using_pool(status, lb.name):
+        message["steered"] = steered
     if lb.declared_by:
         message["declared_by"] = declared_by_message(lb)
     if lb.published is not None and served_values != sorted(lb.published):
@@ -155,6 +158,7 @@ def why_message_at(
     current_message.pop("answered", None)
     current_message.pop("blockers", None)
     current_message.pop("notes", None)
+    current_message.pop("steered", None)
     current_message.pop("declared_by", None)
     return {
         **current_message,

@@ -16,6 +16,7 @@ from dnslb.errors import NameServersUnknown
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_INTERVAL_S
+from dnslb.model.steering import ServerFinding, SteeringProbe
 from dnslb.net.clock import ChangeThrottle, Clock, next_tick
 from dnslb.net.concurrency import gather
 from dnslb.ports import Alerts, OnReport, PublishedRecords
@@ -25,6 +26,7 @@ from dnslb.verify.dns_query import DnsQueryClient, NameServer, QueryFailure, Que
 from dnslb.verify.https_hints import HttpsHintChecker
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import QUERY_S_MAX
+from dnslb.verify.steered_answers import check_server
 
 SCAN_PERIOD_S = 10.0
 QUICK_SCAN_PERIOD_S = 3.0
@@ -233,6 +235,15 @@ class DnsVerifier:
             max((answer.ttl for answer in records.values() if answer.values), default=None),
             self._history.former_answers(question),
         )
+
+    async def check_steering(self, zone: str, probe: SteeringProbe) -> list[ServerFinding]:
+        try:
+            servers = (await self._watcher.find_servers(zone)).servers
+        except NameServersUnknown as error:
+            return [ServerFinding("unknown", str(error))]
+        required = (server for server in servers if self._watcher.must_serve_zone(zone, server))
+        findings = await gather(required, lambda server: check_server(self._client, server, probe))
+        return [finding for finding in findings if finding is not None]
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         async def find_servers(zone: str) -> tuple[NameServer, ...]:

@@ -16,6 +16,7 @@ from dnslb.api.text import join_limited
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.daemon.commands.affected_records import Record, add_affected_names, affected_records
 from dnslb.daemon.commands.outcome import deletion_blocker, held_change_reason, stop_reason
+from dnslb.daemon.commands.steered_caches import steered_ttl, unverified_steering_notes
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.overrides import effective_override, find_override
 from dnslb.decide.status import explanations
@@ -216,6 +217,7 @@ def effective_at_wall(
         elif not is_wanted:
             times_wall += _cache_expiries(record, record_changes, served_wall, evidence)
             times_wall += _unlogged_cache_expiries(status, record, served_wall, evidence)
+            times_wall.append(served_wall + steered_ttl(status, record, evidence.answers))
     if is_drain:
         times_wall += (_released_expiry(r, evidence) for r in _unlogged_releases(status, reply))
     return max(times_wall)
@@ -402,6 +404,7 @@ def describe_propagation(
     gaps = [*_verification_gaps(status, reply)]
     notes = [*_unselected_notes(status, command, reply)]
     if command.kind == "drain" and not _are_all_proxied(status, reply):
+        gaps += unverified_steering_notes(status, reply.lbs)
         summary = "cached responses have expired"
         addr_text = "the address" if len(reply.addresses) == 1 else "these addresses"
         addr_text += f" for {join_limited(reply.lbs)}" if notes else ""

@@ -15,6 +15,7 @@ import trio
 from dnslb.daemon.commands import propagation_wait as waiting
 from dnslb.daemon.commands.affected_records import Record, with_wait_names
 from dnslb.daemon.commands.inherited_caches import old_ttl_expiries, with_withdrawals
+from dnslb.daemon.commands.steered_caches import steered_records
 from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
@@ -90,11 +91,12 @@ class PropagationWaiter:
             self.reply = with_wait_names(status, self._command, self.reply)
             records = waiting.observable_records(status, self._command, self.reply)
             released = waiting.released_records(status, self._command, self.reply)
-            done_boot = self._done_boot(status, records + released)
+            steered = [*steered_records(status, records)]
+            done_boot = self._done_boot(status, records + released + steered)
             now = sources.clock.now()
-            query_boot = self._next_query_boot(done_boot, records + released)
+            query_boot = self._next_query_boot(done_boot, records + released + steered)
             if query_boot <= now.boot:
-                await self._query(records, released)
+                await self._query(records, released, steered)
                 continue
             if done_boot <= now.boot and not self.obstacles:
                 return None
@@ -150,9 +152,15 @@ class PropagationWaiter:
             return self._queried_boot + REQUERY_INTERVAL_S
         return done_boot if self._queried_boot < done_boot else math.inf
 
-    async def _query(self, records: list[Record], released: list[Record]) -> None:
-        """Query the name servers. They need not confirm ``released``, which is no longer ours."""
-        zone_by_key = {record.key: record.zone for record in released + records}
+    async def _query(
+        self, records: list[Record], released: list[Record], steered: list[Record]
+    ) -> None:
+        """Query the name servers.
+
+        They need not confirm ``released``, which is no longer ours. They need not serve the
+        ``steered`` names either, but must not return the address for them.
+        """
+        zone_by_key = {record.key: record.zone for record in released + records + steered}
 
         async def query(key: RRsetKey) -> ServedAnswers:
             return await self._sources.query_name_servers(zone_by_key[key], key)
@@ -163,7 +171,10 @@ class PropagationWaiter:
         for start in range(0, len(keys), _PARALLEL_RRSETS_MAX):
             answers += await gather(keys[start : start + _PARALLEL_RRSETS_MAX], query)
         self._answers = dict(zip(keys, answers, strict=True))
-        lines = (line for r in records for line in _describe_obstacles(r, self._answers[r.key]))
+        lines = [line for r in records for line in _describe_obstacles(r, self._answers[r.key])]
+        for record in steered:
+            responses = self._answers[record.key]._replace(errors_by_server={})
+            lines += _describe_obstacles(record, responses)
         self.obstacles = tuple(dict.fromkeys(lines))[:_OBSTACLES_SHOWN_MAX]
         self._queried_boot = self._sources.clock.now().boot if self.obstacles else started_boot
         self._note_absences(released)

@@ -32,6 +32,7 @@ from dnslb.model.dns.records import (
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import plain_name, provider_of, qualify_if_known, qualify_name
+from dnslb.model.steering import ServerFinding, SteeringProbe
 from dnslb.ports import Alerts, Fence, OnReport, PreparedWrite, PublishedRecords, Verifier
 
 NameMapper = Callable[[str], str]
@@ -303,6 +304,9 @@ class NameMappingVerifier:
 
     async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
         return await self._verifier.query_now(plain_name(zone), _key(key, plain_name))
+
+    async def check_steering(self, zone: str, probe: SteeringProbe) -> list[ServerFinding]:
+        return await self._verifier.check_steering(plain_name(zone), probe)
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         def report_qualified(report: VerificationReport) -> None:

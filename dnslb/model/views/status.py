@@ -25,6 +25,7 @@ from dnslb.model.dns.records import ChangeCause, OldTtl, RRsetKey, ServerLag
 from dnslb.model.election.lease import Lease
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
+from dnslb.model.steering import SteeredView
 from dnslb.model.votes.health import Report, Verdict, VerdictState
 from dnslb.model.votes.recent_votes import RecentVotes
 
@@ -603,6 +604,8 @@ class Status:
     """False until the stored state has been read; `operator` is empty until then."""
     leader_seen_wall: float | None = None
     """When this member of a cluster last had a leader. The daemon adds it."""
+    steered: Mapping[str, SteeredView] = field(default_factory=dict)
+    """The steered names, which the daemon adds."""
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

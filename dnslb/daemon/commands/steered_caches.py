@@ -1,0 +1,58 @@
+"""Extends ``drain --wait`` from a pool to the steered names that return its addresses. No I/O.
+
+Such a record has a TTL of its own. That of a CNAME to the pool does not matter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from dnslb.daemon.commands.affected_records import Record
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
+from dnslb.model.names import plain_name, qualify_name
+from dnslb.model.steering import SteeredView
+from dnslb.model.views.status import Status
+from dnslb.model.views.steered_pools import PoolLookup
+
+
+def _views_using(status: Status, lb_names: Iterable[str]) -> Iterator[SteeredView]:
+    pools = set(map(plain_name, lb_names))
+    for view in status.steered.values():
+        if view.state != "inactive" and not pools.isdisjoint(view.steered.pool_names):
+            yield view
+
+
+def steered_records(status: Status, pool_records: Iterable[Record]) -> Iterator[Record]:
+    """Yield the records at steered names that must lose an address, because all pools do."""
+    for record in pool_records:
+        for view in _views_using(status, [record.name]):
+            lookup = PoolLookup(status)
+            lbs = (lb for pool in view.steered.pool_names for lb in lookup.loadbalancers(pool))
+            if any(record.address in lb.desired for lb in lbs):
+                continue
+            for zone in lookup.zones_to_query(view.steered):
+                name = view.steered.name
+                name = qualify_name(name, zone.provider) if zone.provider else name
+                yield Record(name, record.address, zone.name, False, view.address_ttl)
+
+
+def steered_ttl(
+    status: Status, record: Record, answers_by_key: Mapping[RRsetKey, ServedAnswers]
+) -> int:
+    """Return for how long resolvers may cache a pool's address under a steered name; else 0."""
+    ttls = [view.address_ttl for view in _views_using(status, [record.name])]
+    # The wait's own queries count too, because a new leader may not have checked the name yet.
+    keys = (steered.key for steered in steered_records(status, [record]))
+    ttls += (answers_by_key[key].ttl or 0 for key in keys if key in answers_by_key)
+    return max(ttls, default=0)
+
+
+def unverified_steering_notes(status: Status, lb_names: Iterable[str]) -> Iterator[str]:
+    """Yield a line for each steered name of these pools whose TTL may be unknown."""
+    for view in _views_using(status, lb_names):
+        if view.state != "verified":
+            yield (
+                f"the steered name {view.steered.name} is not verified, so dnslb may not have "
+                f"waited for its own TTL: {view.sentence}"
+            )
