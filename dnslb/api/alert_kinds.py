@@ -163,9 +163,12 @@ class Kind(StrEnum):
         "one](../guides/high-availability.md#change-the-configuration).",
         "Give all voters the same configuration, and reload them.",
         stops_failover=True, steps="compare-configuration")
-    RELEASED = Entry("released", "no longer configured or declared", WARNING + INFO, "name",
+    RELEASED = Entry("released", "no longer configured or declared",
+        CRITICAL + WARNING + INFO, "name",
         "A name is no longer configured or declared; its records stay in DNS without failover. It "
-        "is a notice if `delete-after` will delete them.",
+        "is a notice if `delete-after` will delete them. It is critical if they are all down "
+        "while the name [waits to move](../guides/discovered-names.md#move-a-host) to another "
+        "namespace.",
         "Restore the name, or run `dnslbctl release NAME`, with `--delete` to remove the records.",
         stops_failover=True, command="release")
     ENDPOINTS_FROM = Entry("endpoints-from", "discovery problem", WARNING + INFO, "other",

@@ -41,7 +41,10 @@ def _alert_subjects(status: Status, kind: Kind) -> list[str]:
 
 def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     lbs = status.loadbalancers
-    if down_names := [lb.name for lb in _in_service(status) if lb.state == "down"]:
+    down_names = [lb.name for lb in _in_service(status) if lb.state == "down"]
+    released = (alert for alert in status.attention if alert.kind == Kind.RELEASED)
+    down_names += (alert.subject for alert in released if alert.facts and alert.facts.failed)
+    if down_names:
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     failures = [
         (o["name"], o["addresses"]) for o in failed_in_dns["of"] if lbs[o["name"]].state != "down"

@@ -58,6 +58,7 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.decide.guard.startup_gate import StartupGate
+from dnslb.decide.health.claimed_names import with_claimed_names
 from dnslb.decide.health.lingering_names import LingeringNames
 from dnslb.decide.health.removed_addresses import with_removed_endpoints
 from dnslb.decide.health.votes import AgentTracker
@@ -550,6 +551,7 @@ class Controller:
         get_published = self._store.possible_addresses
         settings = with_removed_endpoints(settings, old_settings, get_published)
         settings = self._lingering.add_to(settings, old_settings, get_published, now.mono)
+        settings = with_claimed_names(settings, self._discovery.targets, get_published)
         self._settings = settings
         self._use_endpoints()
         moved_zones = self._zones.configure(settings)

@@ -16,6 +16,8 @@ RefusalKind = Literal[
     # The name is in ``[lb]``, or belongs to another namespace.
     "configured",
     "taken",
+    # Another namespace declared it until a moment ago.
+    "recently-taken",
     # A limit that the table sets, or a built-in one.
     "table-limit",
     "capacity",
@@ -23,6 +25,7 @@ RefusalKind = Literal[
     "no-listener",
     "rejected",
     "missing-parent",
+    "listener-certificate",
     "unreadable-parent",
     # The status does not show whether the host's listener allows the route's namespace.
     "ambiguous-listener",
@@ -40,12 +43,19 @@ class Refusal(NamedTuple):
     name: str
     """The refused name; "" if a Kubernetes object is invalid as a whole."""
     reason: str
-    """The cause, as a clause. Only that of the kind "taken" mentions another team."""
+    """The cause, as a clause. It mentions another team only if `is_rival_claim`."""
     is_kept: bool
     """Whether what it declared earlier stays in effect."""
     kind: RefusalKind = "invalid"
     uid: str = ""
     """See `DeclaringObject.uid`."""
+    ending: str = ""
+    """When a temporary refusal ends, as a phrase that starts with "until"."""
+
+    @property
+    def is_rival_claim(self) -> bool:
+        """Whether the name belongs to another namespace."""
+        return self.kind in ("taken", "recently-taken")
 
     @property
     def awaits_controller(self) -> bool:

@@ -44,17 +44,17 @@ class LingeringNames:
         absent_lbs = [lb for lb in old_lbs if lb.table and lb.name not in settings.by_name]
         if not absent_lbs or settings.name_tables != old_settings.name_tables:
             return settings
-        room = max(_count_endpoints(old_lbs), _SPARE_ENDPOINTS)
-        room -= _count_endpoints(settings.loadbalancers)
+        room = max(count_endpoints(old_lbs), _SPARE_ENDPOINTS)
+        room -= count_endpoints(settings.loadbalancers)
         lingering = []
         for lb in absent_lbs:
             expiry_mono = old_expiries.get(lb.name, now_mono + LINGER_S)
-            if now_mono < expiry_mono and owned(lb.name) and _count_endpoints([lb]) <= room:
-                room -= _count_endpoints([lb])
+            if now_mono < expiry_mono and owned(lb.name) and count_endpoints([lb]) <= room:
+                room -= count_endpoints([lb])
                 self._expiry_by_name[lb.name] = expiry_mono
                 lingering.append(lb)
         return replace(settings, lingering=tuple(lingering)) if lingering else settings
 
 
-def _count_endpoints(lbs: Collection[LoadBalancer]) -> int:
+def count_endpoints(lbs: Collection[LoadBalancer]) -> int:
     return sum(len(lb.endpoints) + len(lb.removed) for lb in lbs)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.model.balancers.discovered_names import DECLARED, UNDECLARED, table_of
+from dnslb.model.balancers.discovered_names import CLAIMED, DECLARED, UNDECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
@@ -115,6 +115,6 @@ class DiscoveryTracker:
 
 
 def _is_configured(source: str, settings: Settings) -> bool:
-    if source.startswith(DECLARED):
-        return table_of(source.removeprefix(DECLARED), settings.name_tables) is not None
+    if source.startswith((DECLARED, CLAIMED)):
+        return table_of(source.partition("://")[2], settings.name_tables) is not None
     return source.startswith(UNDECLARED) or source in settings.endpoint_sources

@@ -12,17 +12,17 @@ from collections.abc import Collection, Mapping
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
+    RESERVATION_S,
     TABLE_NAMES_MAX,
     NameTable,
     stored_namespace,
     table_of,
 )
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.source_scope import sources_for
 from dnslb.model.current_time import Now
 from dnslb.model.grouping import group_by
 from dnslb.model.state.facts import Facts, RecordFacts, Reservation
-
-RESERVATION_S = 600.0
 
 
 class NameReservations:
@@ -71,7 +71,8 @@ class NameReservations:
         return [
             name
             for name in self._due_names
-            if ((table := table_of(name, tables)) is None or readable_sources >= {*table.sources})
+            if (table := table_of(name, tables)) is None
+            or readable_sources.issuperset(sources_for(self.rows[name].namespace, table.sources))
         ]
 
     def change_for(

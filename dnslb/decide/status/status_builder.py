@@ -12,6 +12,7 @@ from typing import NamedTuple
 from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.health.claimed_names import failed_claimed_names
 from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.balancer_set import BalancerSet
@@ -32,6 +33,7 @@ from dnslb.decide.status.alerts.instance import (
     state_store_alert,
 )
 from dnslb.decide.status.alerts.overrides import next_override_warning_s, override_and_pause_alerts
+from dnslb.decide.status.alerts.undeclared import stranded_name_alert
 from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.detection_text import describe_detection_problem
@@ -376,18 +378,23 @@ class StatusBuilder:
             alerts.append(fenced_out_alert(fenced_lease.reason))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
-            alerts += self._unconfigured_name_alerts()
+            alerts += self._unconfigured_name_alerts(settings)
         held_changes_by_id = self._plan_queue.held_changes
         alerts += reverted_drift_alerts(self._reverted_edits, held_changes_by_id, settings, now)
         alerts += override_and_pause_alerts(operator, settings, now)
         return alerts
 
-    def _unconfigured_name_alerts(self) -> list[StatusAlert]:
+    def _unconfigured_name_alerts(self, settings: Settings) -> list[StatusAlert]:
         """Return the alerts for owned or active names that this leader's configuration lacks."""
         missing = self._active_config.missing_names
         names = (n for n in self._released_names if not (missing and is_covered(n, missing)))
         deletion_states = self._store.undeclared.states
         alerts = released_name_alerts(names, self._store.operator, self._zones, deletion_states)
+        if stranded := failed_claimed_names(settings, self._balancers.vote_tally):
+            alerts = [
+                stranded_name_alert(stranded[a.subject]) if a.subject in stranded else a
+                for a in alerts
+            ]
         if missing:
             alerts.append(leader_lacks_names_alert(sorted(missing)))
         return alerts

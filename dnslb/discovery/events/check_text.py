@@ -12,8 +12,7 @@ from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.views.status import EndpointView, Status
 
 _ADDRESSES_SHOWN_MAX = 3
-_SET_PATH = f"Set the annotation {PATH_ANNOTATION} to a path"
-_EXAMPLE = "such as /healthz"
+_PATH = f"the annotation {PATH_ANNOTATION} to a path"
 _CERTIFICATE_ADVICE = (
     "The check needs a trusted, unexpired certificate for this host. Check that the TLS Secret "
     "exists and covers the host, and that spec.tls (or the Gateway's listener) refers to it. "
@@ -21,7 +20,9 @@ _CERTIFICATE_ADVICE = (
 )
 
 
-def describe_checks(endpoints: Sequence[EndpointView], status: Status) -> tuple[str, str]:
+def describe_checks(
+    endpoints: Sequence[EndpointView], status: Status, *, has_path_passed: bool = False
+) -> tuple[str, str]:
     """Return why the first of these endpoints does not pass its check, and what to do about it.
 
     The first text starts with the addresses that have the same result.
@@ -38,6 +39,8 @@ def describe_checks(endpoints: Sequence[EndpointView], status: Status) -> tuple[
     text = f"{address_list} ({_describe_request(monitor)})"
     if reason is None:
         return text, "Ask the DNS operator to run dnslbctl why for this name."
+    if path_advice := _path_advice(reason):
+        return f"{text}: {reason}", _with_pod_advice(path_advice, reason, has_path_passed)
     return f"{text}: {reason}", _advice(reason, monitor)
 
 
@@ -78,22 +81,40 @@ def _usual_reason(endpoint: EndpointView, status: Status) -> Reason | None:
     )
 
 
+def _path_advice(reason: Reason) -> str:
+    """Return the words that follow "Set", if another path may pass the check; otherwise ""."""
+    if reason.kind == "external-redirect" or 300 <= reason.status < 400:
+        return f"{_PATH} that returns 200 without a redirect"
+    if reason.status in (401, 403):
+        return f"{_PATH} that returns 200 without a login"
+    if 400 <= reason.status < 500:
+        return f"{_PATH} that this object routes and that returns 200"
+    if reason.kind in ("no-match", "default-page"):
+        return f"{_PATH} that returns the content that the DNS operator expects"
+    return ""
+
+
+def _with_pod_advice(path_advice: str, reason: Reason, has_path_passed: bool) -> str:
+    """Return the advice about the path and about the pods, the likelier cause first."""
+    note = ""
+    if reason.status == 404:
+        note = " Some ingress controllers return 404 for a Service without ready pods."
+    if not has_path_passed:
+        return f"Set {path_advice}.{note}"
+    return (
+        "Check that the backend Service has ready pods, and what their last rollout changed."
+        f"{note} If the application works, set {path_advice}."
+    )
+
+
 def _advice(reason: Reason, monitor: Monitor) -> str:
     if reason.kind.startswith("certificate"):
         return _CERTIFICATE_ADVICE
-    if reason.kind == "external-redirect" or 300 <= reason.status < 400:
-        return f"{_SET_PATH} that returns 200 without a redirect, {_EXAMPLE}."
-    if reason.status in (401, 403):
-        return f"{_SET_PATH} that returns 200 without a login, {_EXAMPLE}."
-    if 400 <= reason.status < 500:
-        return f"{_SET_PATH} that this object routes and that returns 200, {_EXAMPLE}."
     if reason.status >= 500:
         return (
             "Check that the backend Service exists, has the port that this object names, and has "
             "ready pods, and read their logs."
         )
-    if reason.kind in ("no-match", "default-page"):
-        return f"{_SET_PATH} that your application serves, or ask the DNS operator what it expects."
     if reason.kind in ("refused", "timeout"):
         return (
             "Check that the application responds, and that the ingress controller or Gateway "

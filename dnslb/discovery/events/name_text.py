@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
@@ -10,7 +11,7 @@ from dnslb.discovery.events.check_text import describe_address, describe_checks
 from dnslb.discovery.events.report import Report
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import NO_FACTS, LoadBalancerView, Status
+from dnslb.model.views.status import NO_FACTS, EndpointView, LoadBalancerView, Status
 
 _ASK = "Ask the DNS operator to"
 _HELD = Report("Held", f"a DNS change waits for approval. {_ASK} review it with dnslbctl changes.")
@@ -56,6 +57,23 @@ _OBSTACLE_REPORTS: Mapping[str, Report] = {
     ),
 }
 """By the kind of the operator's alert, whose own text may quote a provider or other names."""
+_RIVAL_NOTE = (
+    " An object in another namespace also claims this host. dnslb ignores it, but the ingress "
+    f"controller may send your requests to it. {_ASK} find it with dnslbctl why."
+)
+
+
+class NameContext(NamedTuple):
+    """What a team must know about a load balancer, beyond its view."""
+
+    withdrawn: frozenset[str]
+    """The failed addresses that were seen to leave DNS because of their current failure."""
+    has_rival: bool
+    """Whether an object in another namespace lists the host."""
+
+    @property
+    def rival_note(self) -> str:
+        return _RIVAL_NOTE if self.has_rival else ""
 
 
 def find_obstacles(status: Status) -> dict[str, Report]:
@@ -74,16 +92,17 @@ def find_obstacles(status: Status) -> dict[str, Report]:
 
 
 def name_reports(
-    view: LoadBalancerView, obstacles: Mapping[str, Report], status: Status
+    view: LoadBalancerView, context: NameContext, obstacles: Mapping[str, Report], status: Status
 ) -> list[Report]:
-    """Return the reports about a load balancer; none while it is between two states."""
+    """Return the reports about a load balancer. Every state has one, to replace the last Event."""
     obstacle = obstacles.get(view.name) or _other_obstacle(view, obstacles, status)
-    reports = [obstacle] if obstacle else []
-    reports += _health_reports(view, status)
-    if not reports and view.published and _is_settled(view):
-        text = f"DNS has {_in_dns(view)}.{_check_note(view)}{_override_note(view)}"
-        reports.append(Report("Published", text))
-    return reports
+    health = _failure_report(view, context, status) or _unknown_health_report(view, status)
+    if problems := [report for report in (obstacle, health) if report]:
+        return problems
+    if view.published and _is_settled(view):
+        notes = f"{_check_note(view)}{_override_note(view)}{context.rival_note}"
+        return [Report("Published", f"DNS has {_in_dns(view)}.{notes}")]
+    return [_waiting_report(view)]
 
 
 def released_report(host: str, views: Sequence[LoadBalancerView], status: Status) -> Report:
@@ -145,34 +164,66 @@ def _override_note(view: LoadBalancerView) -> str:
     return f" {join_limited(addresses)} {is_or_are(addresses)} drained by the DNS operator."
 
 
-def _health_reports(view: LoadBalancerView, status: Status) -> Iterator[Report]:
+def _addresses_of(endpoints: Sequence[EndpointView]) -> str:
+    return join_limited([*dict.fromkeys(map(describe_address, endpoints))])
+
+
+def _failure_report(view: LoadBalancerView, context: NameContext, status: Status) -> Report | None:
     down_addresses = {failure.address for failure in view.down_addresses}
     failing = [
         endpoint
         for endpoint in (view.endpoints if down_addresses else ())
         if endpoint.endpoint.address in down_addresses and endpoint.verdict.state == "down"
     ]
-    if failing:
-        result, advice = describe_checks(failing, status)
-        failure = f"the health check fails for {result}"
-        was_selected = any(down_addresses.intersection(d.desired) for d in view.history)
-        is_replaced = bool(view.published) and down_addresses.isdisjoint(view.published or ())
-        if view.living and is_replaced and was_selected:
-            text = f"failed over to {_in_dns(view)}, because {failure}. {advice}"
-            yield Report("FailedOver", text)
-        else:
-            yield Report("CheckFailed", f"{failure}. {_effect_on_dns(view)} {advice}")
-    elif view.state == "unknown" and not (view.awaits_new_addresses or view.is_unserved):
-        unknown = [endpoint for endpoint in view.endpoints if endpoint.verdict.state == "unknown"]
-        if unknown:
-            problem, _ = describe_checks(unknown, status)
-            advice = f"{_ASK} run dnslbctl why for this name."
-            yield Report("CheckUnknown", f"health is unknown for {problem}. DNS is kept. {advice}")
+    if not failing:
+        return None
+    failing.sort(key=lambda endpoint: endpoint.endpoint.address not in context.withdrawn)
+    result, advice = describe_checks(failing, status, has_path_passed=not view.is_new)
+    failure = f"the health check fails for {result}"
+    advice = f"{context.rival_note} {advice}"
+    is_replaced = bool(view.published) and down_addresses.isdisjoint(view.published or ())
+    if view.living and is_replaced and failing[0].endpoint.address in context.withdrawn:
+        return Report("FailedOver", f"failed over to {_in_dns(view)}, because {failure}.{advice}")
+    return Report("CheckFailed", f"{failure}. {_describe_dns(view)}{advice}")
 
 
-def _effect_on_dns(view: LoadBalancerView) -> str:
+def _unknown_health_report(view: LoadBalancerView, status: Status) -> Report | None:
+    if view.state != "unknown" or view.awaits_new_addresses or view.is_unserved:
+        return None
+    unknown = [endpoint for endpoint in view.endpoints if endpoint.verdict.state == "unknown"]
+    if not unknown:
+        return None
+    problem, _ = describe_checks(unknown, status)
+    text = f"health is unknown for {problem}. DNS is kept. {_ASK} run dnslbctl why for this name."
+    return Report("CheckUnknown", text, is_transient=True)
+
+
+def _waiting_report(view: LoadBalancerView) -> Report:
+    """Return the report for a name that waits for a check, for flap damping or for a write."""
+    waiting = [endpoint for endpoint in view.endpoints if endpoint.settles_wall is not None]
+    is_transient = True
+    if failing := [endpoint for endpoint in waiting if endpoint.verdict.state == "down"]:
+        cause = f"the health check fails for {_addresses_of(failing)}, but not yet for long enough"
+        cause += " to count as down"
+    elif passing := [endpoint for endpoint in waiting if endpoint.verdict.state == "up"]:
+        cause = f"the health check passes for {_addresses_of(passing)}, but not yet for long enough"
+        cause += " to count as healthy"
+        # After a recovery, the newest Event still reports the failure.
+        is_transient = not view.down_addresses
+    elif view.state == "unknown":
+        cause = "dnslb is waiting for the results of the health check"
+    elif not _is_in_sync(view):
+        cause = "dnslb has not brought DNS up to date yet"
+    else:
+        cause = "no address can be published"
+    return Report("Pending", f"{cause}. {_describe_dns(view)}{_override_note(view)}", is_transient)
+
+
+def _describe_dns(view: LoadBalancerView) -> str:
     if view.published:
         return f"DNS has {_in_dns(view)}."
+    if view.published is None and not view.is_unserved:
+        return "dnslb has not read the name's records yet."
     if view.living or view.is_unserved:
         return "The name is not published."
-    return "The name is not published until the check passes."
+    return "The name is not published until an address is healthy."

@@ -16,8 +16,10 @@ from dnslb.discovery.events.report import Report
 
 SETTLE_S = 1.5
 """How long a host's reports must stay the same, so that a passing state yields no Event."""
-UNKNOWN_SETTLE_S = 30.0
-"""The same for unknown health, which is normal after a restart or a change of the check."""
+TRANSIENT_SETTLE_S = 30.0
+"""The same for a state that is normal for a while, such as unknown health after a restart."""
+CONFIRMATION_INTERVAL_S = 0.5
+"""The interval at which a new leader confirms good news, which leaves most writes for changes."""
 REPEAT_S = 3000.0
 """When an unresolved report is repeated. By default, Kubernetes deletes Events after an hour."""
 OBJECT_BURST = 15
@@ -65,6 +67,8 @@ class _Host:
 @dataclass(slots=True)
 class _Object:
     hosts: dict[str, _Host] = field(default_factory=dict)
+    confirmation_s: float | None = None
+    """When its hosts have their turn to confirm good news."""
     refilled_s: float = -math.inf
     """When it will have its whole `OBJECT_BURST` again."""
 
@@ -83,28 +87,38 @@ class Outbox:
         self._objects: dict[str, _Object] = {}
         # By namespace and object, when something may next be due. Both are in order of their turns.
         self._due_times: dict[str, dict[str, float]] = {}
+        self._last_confirmation_s = -math.inf
 
     def has_object(self, label: str) -> bool:
         return label in self._objects
 
     def set_reports(
-        self, label: str, host_name: str, reports: Reports, now_s: float, *, is_known: bool = False
+        self, label: str, host_name: str, reports: Reports, now_s: float, *, can_wait: bool = False
     ) -> None:
-        """Replace the reports about a host. With ``is_known``, they need no Event."""
+        """Replace the reports about a host. With ``can_wait``, they are probably no news."""
         if not reports and label not in self._objects:
             return
-        host = self._objects.setdefault(label, _Object()).hosts.setdefault(host_name, _Host())
+        obj = self._objects.setdefault(label, _Object())
+        host = obj.hosts.setdefault(host_name, _Host())
         if reports == host.reports:
             return
         host.reports = reports
-        is_unknown = any(report.reason == "CheckUnknown" for report in reports)
-        host.settled_s = now_s + (UNKNOWN_SETTLE_S if is_unknown else SETTLE_S)
-        if is_known:
-            host.recorded = dict.fromkeys(reports, now_s)
+        is_transient = any(report.is_transient for report in reports)
+        host.settled_s = now_s + (TRANSIENT_SETTLE_S if is_transient else SETTLE_S)
+        if can_wait:
+            host.settled_s = max(host.settled_s, self._take_confirmation_turn(obj, now_s))
+        if host.recorded and not reports:
+            self.repeat_reports(label, now_s)
         self._schedule(label, host.settled_s)
 
+    def _take_confirmation_turn(self, obj: _Object, now_s: float) -> float:
+        if obj.confirmation_s is None:
+            obj.confirmation_s = max(self._last_confirmation_s, now_s) + CONFIRMATION_INTERVAL_S
+            self._last_confirmation_s = obj.confirmation_s
+        return obj.confirmation_s
+
     def repeat_reports(self, label: str, now_s: float) -> None:
-        """Report everything again, because a new object has taken this one's name."""
+        """Report everything again, because the object is new, or its newest Event is obsolete."""
         for host in self._objects[label].hosts.values() if label in self._objects else ():
             host.recorded.clear()
             host.settled_s = max(host.settled_s, now_s + SETTLE_S)

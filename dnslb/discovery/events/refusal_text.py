@@ -18,11 +18,16 @@ _ADVICE: Mapping[RefusalKind, str] = {
     "invalid": "Correct the object; dnslb reads it again at once.",
     "unusable-address": "Ask the owner of the ingress controller or Gateway about that address.",
     "configured": _OTHER_HOST,
-    "taken": "Use another host, or ask the DNS operator if the name should be yours.",
+    "taken": "Use another host: the ingress controller may send the owner's requests to this "
+    "object. To move the name here, remove it from the other namespace in every cluster.",
+    "recently-taken": "The name does not fail over to this object meanwhile. Wait, or ask the DNS "
+    "operator to run dnslbctl release for it, which ends the reservation now.",
     "table-limit": "Remove hosts that you no longer need, or ask the DNS operator to raise it.",
     "capacity": "Remove hosts that you no longer need, or ask the DNS operator.",
     "no-listener": "Use a host that a listener's hostname matches, or correct spec.parentRefs.",
     "rejected": "See status.parents, and check the Gateway's listeners and their allowedRoutes.",
+    "listener-certificate": "Check the listener's TLS Secret. An HTTP-01 challenge can issue it "
+    "only once the name is in DNS, so attach the route to the HTTP listener too (spec.parentRefs).",
     "missing-parent": "Check the name and the namespace in spec.parentRefs.",
     "unreadable-parent": "Refer to a Gateway directly, or ask the DNS operator to allow that.",
     "ambiguous-listener": "Name each listener in spec.parentRefs, with sectionName.",
@@ -34,16 +39,25 @@ _TEAM_REASONS: Mapping[RefusalKind, str] = {
     "wildcard": "dnslb does not publish wildcard hosts",
     "configured": "the DNS operator has configured this name",
     "taken": "the name belongs to another namespace",
+    "recently-taken": "the name is reserved for another namespace",
     "capacity": "dnslb has no room for more names or addresses",
 }
 """Replaces the reasons that are worded for the operator, and may name other teams."""
+_NO_HOST = Report(
+    "Ignored",
+    "this object declares no name, because it lists no host. Set spec.hostnames in an HTTPRoute, "
+    "even if its listener has a hostname, or spec.rules[].host in an Ingress.",
+)
 
 
 def ignored_report(host: str, source: str, tables: Sequence[NameTable]) -> Report | None:
     """Return the report for a host that is below no table's domain, if its team expects a name.
 
-    It does if it has labelled the object for dnslb, or the host is the domain itself.
+    It does if it has labelled the object for dnslb, or the host is the domain itself. The host is
+    "" for an object that lists none.
     """
+    if not host:
+        return _NO_HOST if parse_url(source).selector else None
     if table_of(host, tables) is not None:
         return None
     domains = [table.domain for table in tables if source in table.sources]
@@ -55,14 +69,17 @@ def ignored_report(host: str, source: str, tables: Sequence[NameTable]) -> Repor
 
 def refusal_report(refusal: Refusal) -> Report:
     reason = _TEAM_REASONS.get(refusal.kind, refusal.reason)
-    effect = "not published"
+    if refusal.ending:
+        reason += f" {refusal.ending}"
+    # The name may be in DNS all the same, through another object or from an earlier declaration.
+    effect = "this declaration is not in effect"
     if refusal.kind == "unusable-address":
         effect = "an address is left out"
     elif refusal.is_kept:
         effect = "the previous addresses and settings stay in effect"
     elif refusal.awaits_controller:
-        effect = "nothing is published for this object yet"
+        effect = "this declaration is not in effect yet"
     elif not refusal.name:
-        effect = "no host of this object is published"
+        effect = "this object declares no name"
     text = f"{effect}, because {reason}. {_ADVICE[refusal.kind]}"
     return Report("Pending" if refusal.awaits_controller else "Refused", text)

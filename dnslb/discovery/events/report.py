@@ -28,6 +28,8 @@ class Report(NamedTuple):
 
     It must not name another namespace or its objects, or quote a provider or a credential.
     """
+    is_transient: bool = False
+    """Whether this state is normal for a while, as after a restart or a change of the check."""
 
     @property
     def is_warning(self) -> bool:

@@ -5,12 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from dnslb.discovery.declaring_object import DeclaringObject
-from dnslb.discovery.events.name_text import find_obstacles, name_reports, released_report
+from dnslb.discovery.events.name_text import (
+    NameContext,
+    find_obstacles,
+    name_reports,
+    released_report,
+)
 from dnslb.discovery.events.outbox import Outbox, Reports
 from dnslb.discovery.events.refusal_text import ignored_report, refusal_report
 from dnslb.discovery.events.report import Report
 from dnslb.discovery.refusal import Refusal
-from dnslb.model.balancers.discovered_names import NameTable
+from dnslb.model.balancers.discovered_names import (
+    NameTable,
+    decode_declarations,
+    source_id,
+    stored_names,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import LoadBalancerView, Status, changed_views
 
@@ -21,7 +32,7 @@ HostKey = tuple[str, str]
 class ReportTracker:
     """Follows the hosts of one Kubernetes source, and recomputes only those that have changed."""
 
-    def __init__(self, source: str) -> None:
+    def __init__(self, source: str, stored_targets: DiscoveredTargets) -> None:
         self.outbox = Outbox()
         # The UID of each object, by label. It outlasts the object until its last Event is written.
         self.uids: dict[str, str] = {}
@@ -33,16 +44,21 @@ class ReportTracker:
         self._ignored: dict[HostKey, Report] = {}
         self._refusals: Sequence[Refusal] = ()
         self._refusals_by_host: dict[HostKey, list[Refusal]] = {}
+        # The hosts that an object outside their namespace lists, in any cluster.
+        self._copied_hosts: set[str] = set()
+        # `NameContext.withdrawn`, for each load balancer that has such addresses.
+        self._withdrawn: dict[str, frozenset[str]] = {}
         self._views: Mapping[str, LoadBalancerView] = {}
         self._views_by_name: dict[str, dict[str, LoadBalancerView]] = {}
         self._obstacles: dict[str, Report] = {}
         self._obstacle_inputs: object = None
         self._pauses: object = None
         # The hosts that have had a load balancer since their last `released_report`.
-        self._declared: set[HostKey] = set()
+        self._declared = set(_stored_hosts(source, stored_targets))
         # The objects that were there at the first reading, and so may have had Events already.
         self._initial_labels: set[str] = set()
-        # Their hosts that an earlier leader published, until their first report.
+        # Their hosts that an earlier leader published, until their first report. dnslb may not
+        # read Events, so it must confirm even these: the newest could be about a past failure.
         self._already_published: set[HostKey] = set()
 
     def update(
@@ -54,6 +70,8 @@ class ReportTracker:
     ) -> Iterator[None]:
         """Update the outbox, and yield after each host."""
         changed_keys = self._update_ignored_hosts(objects, status.name_tables)
+        if self._objects is None:
+            changed_keys |= self._declared
         self._update_objects(objects, now_s)
         changed_keys |= self._update_refusals(refusals)
         changed_keys |= self._update_views(status)
@@ -73,9 +91,11 @@ class ReportTracker:
         old = self._ignored
         self._ignored = {}
         for obj in objects:
+            if not obj.hosts and (obj.error or obj.host_problems):
+                continue
             reports = cache.get(obj.hosts)
             if reports is None:
-                hosts = (host.strip().lower().removesuffix(".") for host in obj.hosts)
+                hosts = (host.strip().lower().removesuffix(".") for host in obj.hosts or [""])
                 reports = {h: r for h in hosts if (r := ignored_report(h, self._source, tables))}
             self._ignored_by_hosts[obj.hosts] = reports
             self._ignored.update(((obj.label, host), report) for host, report in reports.items())
@@ -108,7 +128,12 @@ class ReportTracker:
             if refusal.place == self._source:
                 new.setdefault((refusal.label, refusal.name), []).append(refusal)
         self._refusals_by_host = new
-        return {key for key in old.keys() | new.keys() if old.get(key) != new.get(key)}
+        changed_keys = {key for key in old.keys() | new.keys() if old.get(key) != new.get(key)}
+        copied_hosts = {r.name for r in refusals if r.is_rival_claim and r.label}
+        for host in copied_hosts ^ self._copied_hosts:
+            changed_keys.update(self._keys_of(self._views_by_name.get(host, {}).values()))
+        self._copied_hosts = copied_hosts
+        return changed_keys
 
     def _update_views(self, status: Status) -> set[HostKey]:
         views = status.loadbalancers
@@ -122,6 +147,7 @@ class ReportTracker:
         for view in removed_views:
             by_provider = self._views_by_name[plain_name(view.name)]
             del by_provider[view.name]
+            self._withdrawn.pop(view.name, None)
             if not by_provider:
                 del self._views_by_name[plain_name(view.name)]
         for view in changed_views(views, old_views):
@@ -130,9 +156,16 @@ class ReportTracker:
             changed_keys |= keys
             if view.name in old_views:
                 changed_keys.update(self._keys_of([old_views[view.name]]))
+                self._track_withdrawals(old_views[view.name], view)
             elif view.published and view.name not in written_names:
                 self._already_published.update(k for k in keys if k[0] in self._initial_labels)
         return changed_keys
+
+    def _track_withdrawals(self, old_view: LoadBalancerView, view: LoadBalancerView) -> None:
+        earlier = self._withdrawn.pop(view.name, frozenset()).union(old_view.published or ())
+        absent = (down.address for down in view.down_addresses if not down.published)
+        if withdrawn := earlier.intersection(absent):
+            self._withdrawn[view.name] = withdrawn
 
     def _update_obstacles(self, status: Status) -> set[HostKey]:
         inputs = (status.attention, status.changes, status.operator.pauses)
@@ -167,19 +200,27 @@ class ReportTracker:
         if key in self._ignored:
             reports.append(self._ignored[key])
         for view in own_views:
-            reports += name_reports(view, self._obstacles, status)
+            withdrawn = self._withdrawn.get(view.name, frozenset())
+            context = NameContext(withdrawn, has_rival=host in self._copied_hosts)
+            reports += name_reports(view, context, self._obstacles, status)
         if own_views:
             self._declared.add(key)
         elif key in self._declared:
             self._declared.remove(key)
             self._already_published.discard(key)
             reports = reports or [released_report(host, views, status)]
-        if label not in self.uids or (own_views and not reports):
+        if label not in self.uids:
             return
-        is_known = key in self._already_published and not any(r.is_unresolved for r in reports)
-        if all(report.reason != "CheckUnknown" for report in reports):
+        can_wait = key in self._already_published and not any(r.is_unresolved for r in reports)
+        if not any(report.is_transient for report in reports):
             self._already_published.discard(key)
-        self.outbox.set_reports(label, host, _most_important(reports), now_s, is_known=is_known)
+        self.outbox.set_reports(label, host, _most_important(reports), now_s, can_wait=can_wait)
+
+
+def _stored_hosts(source: str, stored_targets: DiscoveredTargets) -> Iterator[HostKey]:
+    own_id = source_id(source)
+    for name, targets in stored_names(stored_targets):
+        yield from ((d.label, name) for d in decode_declarations(targets) if d.source == own_id)
 
 
 def _most_important(reports: Sequence[Report]) -> Reports:

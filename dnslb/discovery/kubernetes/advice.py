@@ -95,7 +95,15 @@ def _permission_advice(source: KubernetesSource) -> str:
         f"grant list and watch on {resource}: run `kubectl create {role} {flags}` and bind that "
         "role to the user named in the error message"
     )
-    return advice if source.kubeconfig else f"{advice}, or {chart_hint} in the Helm chart's values"
+    if not source.kubeconfig:
+        advice += f", or {chart_hint} in the Helm chart's values"
+    if source.namespace not in ("", ALL_NAMESPACES):
+        # The Role is deleted with its namespace, and the response does not tell the cases apart.
+        advice += (
+            f"; if the namespace {source.namespace} was deleted, remove this source from the "
+            "configuration instead, and reload dnslb"
+        )
+    return advice
 
 
 def listing_problem(

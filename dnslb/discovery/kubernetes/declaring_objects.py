@@ -128,9 +128,8 @@ def _decode_declaration(
 def declarations(obj: DecodedObject, parents: Parents) -> Iterator[DeclaringObject]:
     """Yield what an object declares; for a route, once for each set of Gateways of its hosts."""
     route = obj.declaration
-    if obj.attachments is None:
-        if route.hosts or route.error:
-            yield route
+    if obj.attachments is None or not route.hosts:
+        yield route
         return
     hosts_by_gateways: dict[tuple[str, ...], list[str]] = {}
     problems: list[HostProblem] = []

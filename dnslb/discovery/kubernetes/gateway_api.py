@@ -26,6 +26,9 @@ LISTENER_SET = "ListenerSet"
 _PROTOCOLS_WITHOUT_HTTP = ("TCP", "TLS", "UDP")
 _NAMESPACE_NAME_LABEL = "kubernetes.io/metadata.name"
 _REASON_LENGTH_MAX = 80
+_LISTENER_CONDITIONS = ("ResolvedRefs", "Accepted", "Programmed")
+"""The conditions that a usable listener meets, the most specific first."""
+_CERTIFICATE_REASONS = ("InvalidCertificateRef", "RefNotPermitted")
 
 
 class ParentRef(Fields, frozen=True):
@@ -145,6 +148,12 @@ class _ListenerStatus(Fields, frozen=True):
     name: str = ""
     conditions: tuple[_Condition, ...] | None = None
 
+    @property
+    def fault(self) -> str:
+        """The reason of an unmet condition, or "". Its message may name another team's Secret."""
+        reasons = {c.type: c.reason for c in self.conditions or () if c.status == "False"}
+        return next(filter(None, map(reasons.get, _LISTENER_CONDITIONS)), "")[:_REASON_LENGTH_MAX]
+
 
 class _ParentStatus(Fields, frozen=True):
     parent_ref: ParentRef
@@ -197,6 +206,8 @@ class Parent(NamedTuple):
     """The addresses of a Gateway."""
     attachment: Attachment | None = None
     """The Gateway of a ListenerSet."""
+    faults: Mapping[str, str] = {}
+    """Why each unusable listener is so, by its name."""
 
 
 class Parents(NamedTuple):
@@ -279,10 +290,11 @@ def decode_parent(raw_json: msgspec.Raw, namespace: str, listing: Listing) -> Pa
         for listener in parent.spec.listeners or ()
         if listener.name not in conflicted_names
     )
+    faults = {entry.name: entry.fault for entry in parent.status.listeners or () if entry.fault}
     if (reference := parent.spec.parent_ref) is None:
-        return Parent(listeners, listing)
+        return Parent(listeners, listing, faults=faults)
     attachment = _attachment(reference.in_namespace(namespace), parent.status.conditions)
-    return Parent(listeners, attachment=attachment)
+    return Parent(listeners, attachment=attachment, faults=faults)
 
 
 class _Path(NamedTuple):
@@ -297,6 +309,20 @@ class _Path(NamedTuple):
     """Whether it may lead to a Gateway after all, once the ListenerSets have been read."""
     alternatives: frozenset[_Requirements] = frozenset()
     """The route's namespace is known to meet at least one of these sets of requirements."""
+    faults: Mapping[str, str] = {}
+    """`Parent.faults`, if the route or its ListenerSet has not been accepted."""
+
+    def problem_for(self, host: str) -> HostProblem:
+        """Return the obstacle, with the condition of the host's listener if that is unusable."""
+        kind, reason = self.obstacle
+        for listener in self.listeners or ():
+            if listener.matches(host) and (fault := self.faults.get(listener.name)):
+                subject = f"{reason}, and the listener {listener.name}"
+                if fault in _CERTIFICATE_REASONS:
+                    reason = f"{subject} has no usable certificate ({fault})"
+                    return HostProblem(host, "listener-certificate", reason)
+                return HostProblem(host, kind, f"{subject} is not ready ({fault})")
+        return HostProblem(host, kind, reason)
 
     def is_proven_for(self, host: str) -> bool:
         """Return whether a listener for a host allows the route, whichever alternative holds."""
@@ -325,8 +351,7 @@ def serve_hosts(
         if len(unproven) < len(matches) and not any(path.may_serve for path in matches):
             yield host, HostService(True, gateways)
         elif matches:
-            obstacle = unproven[0].obstacle
-            yield host, HostService(True, problem=HostProblem(host, *obstacle))
+            yield host, HostService(True, problem=unproven[0].problem_for(host))
         elif paths:
             labels = " or ".join(dict.fromkeys(entry.reference.label for entry in attachments))
             reason = f"no listener of {labels} accepts that host from this route"
@@ -369,7 +394,9 @@ def _follow(attachment: Attachment, namespace: str, parents: Parents) -> _Path:
         return _Path(None, obstacle=("unreadable-parent", f"{reference.label} is malformed"))
     listeners = tuple(entry for entry in parent.listeners if entry.attaches(reference, namespace))
     if not attachment.is_accepted:
-        return _Path(listeners, obstacle=_not_accepted(attachment, "the route"))
+        return _Path(
+            listeners, obstacle=_not_accepted(attachment, "the route"), faults=parent.faults
+        )
     if reference.kind == GATEWAY:
         return _Path(listeners, reference.key)
     if parent.attachment is None:
@@ -378,7 +405,8 @@ def _follow(attachment: Attachment, namespace: str, parents: Parents) -> _Path:
     if gateway.key not in parents.gateways:
         return _Path(listeners, obstacle=_missing(gateway))
     if not parent.attachment.is_accepted:
-        return _Path(listeners, obstacle=_not_accepted(parent.attachment, reference.label))
+        obstacle = _not_accepted(parent.attachment, reference.label)
+        return _Path(listeners, obstacle=obstacle, faults=parent.faults)
     return _Path(listeners, gateway.key)
 
 

@@ -15,12 +15,14 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
+from dnslb.api.codec import to_time
 from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.names.object_index import ObjectIndex, Readings
 from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence, choose_owner
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import Declaration, NameTable, source_id
+from dnslb.model.balancers.source_scope import sources_for
 from dnslb.model.changed_keys import changed_keys
 
 Declarations = tuple[Declaration, ...]
@@ -59,7 +61,7 @@ class _Claims:
     offers: list[_Offer]
     """The oldest first."""
     are_all_sources_read: bool
-    """Whether every source has been read."""
+    """Whether every source that could declare the name for its namespace has been read."""
     owner: str = field(default="", init=False)
     """The namespace that `owner_claims` has chosen."""
     is_contested: bool = field(default=False, init=False)
@@ -115,6 +117,8 @@ class TableAdmission:
         self._evidence = OwnershipEvidence()
         self.contested_names: set[str] = set()
         """The names whose owner depends on their addresses in DNS."""
+        self.waiting_claims: dict[str, Declarations] = {}
+        """For each undeclared but reserved name, the declarations of the namespace next in line."""
 
     def admit(
         self,
@@ -190,7 +194,7 @@ class TableAdmission:
         names = yield from self._index.update(readings)
         places = [place for place in self._table.sources if place in readings]
         if self._stored_ids_by_place is None or places != list(self._stored_ids_by_place):
-            names.update(self._stored)
+            names.update(self._stored, self.waiting_claims)
         stored_ids = {id_ for id_, _ in self._stored_by_object}
         # A source whose URL was edited succeeds those that the table no longer has.
         orphans = stored_ids.difference(self._source_ids.values())
@@ -206,6 +210,7 @@ class TableAdmission:
         old = self._evidence
         self._evidence = evidence
         names = {*changed_keys(old.reserved, evidence.reserved)}
+        names.update(changed_keys(old.reserved_until, evidence.reserved_until))
         names.update(changed_keys(old.published or {}, evidence.published or {}))
         return {name for name in names if name in self._index.listings_by_name}
 
@@ -218,8 +223,10 @@ class TableAdmission:
         stored = self._stored.get(name, ())
         places = self._stored_ids_by_place or {}
         read_ids = {self._source_ids[place] for place in places}
-        is_complete = len(places) == len(self._source_ids)
-        unread = tuple(c for c in stored if not is_complete and c.source not in read_ids)
+        namespace = _namespace(stored) if stored else self._evidence.reserved.get(name, "")
+        unread_places = self._source_ids.keys() - places.keys()
+        unread = tuple(c for c in stored if unread_places and c.source not in read_ids)
+        is_complete = not (unread or sources_for(namespace, unread_places))
         offers = sorted(self._offers(name), key=lambda o: (o.created, o.declaration[:3]))
         offers = _with_targets(offers, stored, unread)
         self._refusals_by_name.pop(name, None)
@@ -285,13 +292,33 @@ class TableAdmission:
         self.contested_names.discard(name)
         if claims.is_contested:
             self.contested_names.add(name)
-        owner = claims.owner
-        rivals = (o for o in claims.offers if owner and not _belongs_to(o.declaration, owner))
-        reason = f"that name belongs to the namespace {owner}"
-        if not _namespace(proposal):
-            reason += " for ten minutes after it was last declared there"
-        self._add_refusals(name, (_refusal(offer, name, reason, "taken") for offer in rivals))
+        self._refuse_rivals(claims, proposal)
         return proposal
+
+    def _refuse_rivals(self, claims: _Claims, admitted: Declarations) -> None:
+        """Record the refusals of the namespaces that do not own a name."""
+        name = claims.name
+        owner = claims.owner
+        self.waiting_claims.pop(name, None)
+        rivals = [o for o in claims.offers if owner and not _belongs_to(o.declaration, owner)]
+        if not rivals:
+            return
+        if _namespace(admitted):
+            reason = f"that name belongs to the namespace {owner}"
+            self._add_refusals(name, (_refusal(offer, name, reason, "taken") for offer in rivals))
+            return
+        until_wall = self._evidence.reserved_until.get(name)
+        ending = f"until {to_time(until_wall)}, " if until_wall else "until "
+        ending += "ten minutes after it was last declared there"
+        if not claims.are_all_sources_read:
+            ending += ", and for as long as dnslb cannot read one of its sources"
+        reason = f"that name is reserved for the namespace {owner} {ending}"
+        refusals = (_refusal(offer, name, reason, "recently-taken") for offer in rivals)
+        self._add_refusals(name, (refusal._replace(ending=ending) for refusal in refusals))
+        if not admitted:
+            declarations = [offer.declaration for offer in rivals]
+            successor = declarations[0].namespace
+            self.waiting_claims[name] = tuple(d for d in declarations if d.namespace == successor)
 
     def _add_refusals(self, name: str, refusals: Iterator[Refusal]) -> None:
         for refusal in refusals:

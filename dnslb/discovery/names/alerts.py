@@ -12,6 +12,7 @@ from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.discovered_names import decode_declarations, source_id, stored_names
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.source_scope import only_namespace_of
 from dnslb.model.sanitize_text import single_line, truncate
 
 Problems = dict[tuple[Kind, str], SourceProblem]
@@ -28,6 +29,10 @@ _ADVICE_BY_KIND: dict[RefusalKind, str] = {
     "unusable-address": "remove or replace that address",
     "no-listener": "check the route's parentRefs, and each listener's hostname and allowedRoutes",
     "rejected": "run kubectl describe on the route and on its parent to see why",
+    "listener-certificate": (
+        "provide the listener's certificate; if an HTTP-01 challenge is to issue it, attach the "
+        "route to the HTTP listener too"
+    ),
     "missing-parent": "correct the reference to the parent, or create the parent",
     "unreadable-parent": "check the parent, and that dnslb may list and watch objects of its kind",
     "ambiguous-listener": "name each listener in the route's parentRefs, with sectionName",
@@ -44,6 +49,8 @@ def unreadable_problem(
         for _, targets in stored_names(stored_targets)
     )
     impact = "no name is undeclared until it can be read"
+    if namespace := only_namespace_of(source_key):
+        impact = f"no name of the namespace {namespace} is undeclared until it can be read"
     if n_names:
         impact = f"dnslb keeps health-checking the {plural(n_names, 'name')} that it last declared"
     return problem._replace(sentence=f"{problem.sentence}; {impact}")
@@ -100,14 +107,30 @@ def _describe_refusals(refusals: set[Refusal], capacity_note: str) -> SourceProb
         impact = "that address is ignored"
     elif sample.is_kept:
         impact = "its previous declaration stays in effect"
+    elif sample.kind == "taken" and sample.label:
+        impact = "dnslb ignores it, but an ingress controller may still route the host to it"
     other_count = len({refusal.name for refusal in refusals}) - 1
     suffix = f" (and {plural(other_count, 'more name')})" if other_count else ""
-    object_kind = sample.label.split()[0] if sample.label else "file"
-    advice = _ADVICE_BY_KIND.get(sample.kind, f"fix the {object_kind}, or remove the name from it")
+    advice = _advice_for(sample)
     if sample.kind == "capacity" and capacity_note:
         advice += f"; {capacity_note}"
     text = f"{summary}{suffix}: {_sanitize(sample.reason)}; {impact} (source: {sample.place})"
     return SourceProblem(text, advice, namespace=namespace_of(sample.label))
+
+
+def _advice_for(refusal: Refusal) -> str:
+    object_kind = refusal.label.split()[0] if refusal.label else "file"
+    if refusal.kind == "recently-taken":
+        return (
+            f"if the name is meant to move, wait, or run dnslbctl release {refusal.name} to end "
+            f"the reservation now; otherwise remove the name from the {object_kind}"
+        )
+    if refusal.kind == "taken":
+        return (
+            f"remove the name from the {object_kind}; if it is meant to move, remove it from the "
+            f"other namespace in every cluster, and then run dnslbctl release {refusal.name}"
+        )
+    return _ADVICE_BY_KIND.get(refusal.kind, f"fix the {object_kind}, or remove the name from it")
 
 
 def _sanitize(text: str) -> str:

@@ -25,7 +25,7 @@ from dnslb.model.balancers.discovered_names import (
     source_id,
     table_of,
 )
-from dnslb.model.balancers.limits import ENDPOINTS_MAX, GO_HEALTHD_BODY_BYTES_MAX, STATE_BYTES_MAX
+from dnslb.model.balancers.limits import ENDPOINTS_MAX, ETCD_ENDPOINTS_MAX, STATE_BYTES_MAX
 from dnslb.model.balancers.loadbalancer import EndpointSource, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.balancers.monitor_list import NEIGHBOURS_MAX
@@ -37,8 +37,6 @@ from dnslb.model.views.status import ReleasedRRset
 
 MONITOR_LIST_BYTES_MAX = 8 * 1024 * 1024
 """The largest monitor list that an agent fetches."""
-ETCD_ENDPOINTS_MAX = GO_HEALTHD_BODY_BYTES_MAX // 92
-"""How many statuses of 92 bytes fit into a report to the Go healthd. Their list then fits etcd."""
 RESERVED_SHARE = 0.05
 """The part of each limit that is kept for small namespaces."""
 SMALL_SHARE = 0.01

@@ -27,7 +27,13 @@ from dnslb.discovery.names.lookups import HostLookup
 from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.discovery.names.reader import NameReader
 from dnslb.discovery.names.sources import POLL_INTERVAL_S, KubernetesNameSource, NameSource
-from dnslb.model.balancers.discovered_names import DECLARED, SourceGaps, stored_namespace, table_of
+from dnslb.model.balancers.discovered_names import (
+    DECLARED,
+    RESERVATION_S,
+    SourceGaps,
+    stored_namespace,
+    table_of,
+)
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
@@ -116,11 +122,12 @@ class NameDiscovery:
     def _evidence(self, backlog: DiscoveredTargets) -> OwnershipEvidence:
         """Return the evidence, with the reservations that storing ``backlog`` will add."""
         reserved = {name: row.namespace for name, row in self._reservations.items()}
-        for key in backlog:
+        for key in (key for key in backlog if key.startswith(DECLARED)):
             if namespace := stored_namespace(self._targets.get(key, ())):
                 reserved[key.removeprefix(DECLARED)] = namespace
         reads_dns = self._report_contested_names is not None
-        return OwnershipEvidence(reserved, self._published_by_name if reads_dns else None)
+        ends = {name: row.since_wall + RESERVATION_S for name, row in self._reservations.items()}
+        return OwnershipEvidence(reserved, self._published_by_name if reads_dns else None, ends)
 
     def set_leading(self, is_leader: bool) -> None:
         """Start or stop reading. Only the responses to lookups are kept for a later term."""
@@ -173,7 +180,7 @@ class NameDiscovery:
                 key: targets
                 for key, targets in changes.items()
                 if self._targets.get(key, ()) != targets
-                and table_of(key.removeprefix(DECLARED), self._settings.name_tables)
+                and table_of(key.partition("://")[2], self._settings.name_tables)
             }
             if len(backlog) < len(changes) or not backlog:
                 overdue_mono = now_mono + UNUSED_S_MAX
@@ -220,7 +227,13 @@ class NameDiscovery:
 
         get_status = self._controller.get_status
         return EventRecorder(
-            key, read, get_status, source.send_request, self._event_notice, self._clock
+            key,
+            read,
+            get_status,
+            source.send_request,
+            self._event_notice,
+            self._clock,
+            self._targets,
         )
 
     def _alert(self, problems: Problems) -> None:

@@ -16,6 +16,8 @@ class OwnershipEvidence(NamedTuple):
     """The namespace that each recently undeclared name still belongs to."""
     published: Mapping[str, frozenset[str]] | None = None
     """The addresses in DNS of the contested names that have been read; None if DNS is not read."""
+    reserved_until: Mapping[str, float] = {}
+    """When each of the stored reservations is due to end, in Unix time."""
 
 
 NO_EVIDENCE = OwnershipEvidence()

@@ -22,6 +22,7 @@ from dnslb.discovery.names.lookups import HostLookup, HostLookups
 from dnslb.discovery.names.object_index import Readings
 from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence
 from dnslb.discovery.names.sources import NameSource, open_source
+from dnslb.discovery.names.waiting_claims import claim_changes
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import (
@@ -148,6 +149,8 @@ class NameReader:
         readings_by_domain = self._read_sources(tables, stored_targets)
         self._update_source_states(stored_targets, evidence.reserved)
         changes: dict[str, tuple[Target, ...]] = {}
+        claims: dict[str, Declarations] = {}
+        unread_keys: set[str] = set()
         for table in tables:
             stored = admissions.stored_by_domain[table.domain]
             readings = readings_by_domain[table.domain]
@@ -159,8 +162,10 @@ class NameReader:
             )
             for name, declarations in sorted((await _run_in_turns(steps)).items()):
                 changes[DECLARED + name] = encode_declarations(declarations)
+            claims |= admissions.by_domain[table.domain].waiting_claims
+            unread_keys.update(key for key in table.sources if key not in readings)
         self._update_refusals(tables)
-        return changes
+        return changes | claim_changes(claims, stored_targets, evidence.reserved, unread_keys)
 
     def _read_sources(
         self, tables: Sequence[NameTable], stored_targets: DiscoveredTargets

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import permutations
 from typing import NamedTuple
 
 from dnslb.model.balancers.allowed_addresses import target_problem
@@ -18,6 +19,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import (
     Target,
     with_discovered_endpoints,
 )
+from dnslb.model.balancers.source_scope import cluster_of
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.fingerprint import digest_of, fingerprint_fields
 from dnslb.model.names import lookup_by_zone, plain_name
@@ -29,6 +31,10 @@ Older releases can read it, and discard it like any source that they do not have
 """
 UNDECLARED = "undeclared://"
 """The prefix of the pseudo discovery source under which a name's tombstone is stored."""
+CLAIMED = "claimed://"
+"""The same for the declarations that wait for the end of a name's reservation."""
+RESERVATION_S = 600.0
+"""How long a name stays with its namespace after it was last declared there."""
 TABLE_NAMES_MAX = 1000
 NAMESPACE_NAMES_MAX = 250
 
@@ -74,6 +80,11 @@ class Declaration(NamedTuple):
     path: str
     """The path of the HTTP check; "" for the table's."""
     targets: tuple[Target, ...]
+
+    @property
+    def kind(self) -> str:
+        """The object's kind, such as "Ingress"; "" for a file."""
+        return self.label.partition(" ")[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +253,7 @@ def _expand(
         return None
     host = "" if template.policy.is_cname else name
     targets = {src.place: tuple(_targets_with_checks(src, listings[src], host)) for src in sources}
+    targets = _with_inherited_paths(sources, listings, targets)
     origins = tuple((entry.label, source.place) for source in sources for entry in listings[source])
     namespaces = (entry.namespace for entries in by_source.values() for entry in entries)
     lb = replace(
@@ -266,3 +278,32 @@ def _targets_with_checks(
         path = (declaration.path or shared_path) if is_http else ""
         for target in declaration.targets:
             yield target._replace(name=host or target.name, path=target.path or path)
+
+
+def _with_inherited_paths(
+    sources: Sequence[EndpointSource],
+    listings: Mapping[EndpointSource, Sequence[Declaration]],
+    targets: DiscoveredTargets,
+) -> dict[str, tuple[Target, ...]]:
+    """Give each target without a path the one that an object of another kind has for its server.
+
+    An Ingress and an HTTPRoute with the same cluster, address and port reach the same application.
+    """
+    kinds = {
+        source: listings[source][0].kind
+        for source in sources
+        if listings[source] and source.patterns[0].monitor.protocol in HTTP_PROTOCOLS
+    }
+    result = dict(targets)
+    for heir, donor in permutations(kinds, 2):
+        if kinds[heir] != kinds[donor] and _cluster_and_port(heir) == _cluster_and_port(donor):
+            paths = {target.host: target.path for target in reversed(targets[donor.place])}
+            result[heir.place] = tuple(
+                target._replace(path=target.path or paths.get(target.host, ""))
+                for target in result[heir.place]
+            )
+    return result
+
+
+def _cluster_and_port(source: EndpointSource) -> tuple[object, int]:
+    return cluster_of(source.place), source.patterns[0].monitor.port

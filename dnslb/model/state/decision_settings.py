@@ -139,7 +139,7 @@ class Settings:
     has_replicas: bool = False
     """Whether replicas, whose files may differ, share the state through a Kubernetes Lease."""
     lingering: tuple[LoadBalancer, ...] = ()
-    """Names that were undeclared a moment ago. Only their checks continue."""
+    """The undeclared names that are still checked. Those without a ``table`` are claimed."""
 
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):

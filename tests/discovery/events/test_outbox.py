@@ -7,7 +7,7 @@ from dnslb.discovery.events.outbox import (
     OBJECT_INTERVAL_S,
     REPEAT_S,
     SETTLE_S,
-    UNKNOWN_SETTLE_S,
+    TRANSIENT_SETTLE_S,
     Outbox,
 )
 from dnslb.discovery.events.report import Report
@@ -40,8 +40,8 @@ def test_passing_state_and_unchanged_state_yield_no_event():
 
 def test_unknown_health_is_reported_only_if_it_lasts():
     outbox = Outbox()
-    assert report_and_drain(outbox, 0, Report("CheckUnknown", "no result")) == []
-    assert len(drain(outbox, UNKNOWN_SETTLE_S)) == 1
+    assert report_and_drain(outbox, 0, Report("CheckUnknown", "no result", is_transient=True)) == []
+    assert len(drain(outbox, TRANSIENT_SETTLE_S)) == 1
 
 
 def test_what_remains_is_repeated_when_another_problem_ends():

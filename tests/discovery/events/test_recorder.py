@@ -86,6 +86,7 @@ class Cluster:
             self.send,
             EventNotice(self.alerts),
             TrioClock(),
+            self.sim.state.checkpoint.found,
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(recorder.run)
@@ -136,8 +137,8 @@ async def test_address_that_was_never_in_dns_is_no_failover(autojump_clock):
         assert await cluster.new_reasons() == ["CheckFailed"]
 
 
-@pytest.mark.parametrize(("vote", "reasons"), [("up", []), ("down", ["CheckFailed"])])
-async def test_new_leader_repeats_only_problems(autojump_clock, vote, reasons):
+@pytest.mark.parametrize(("vote", "reasons"), [("up", ["Published"]), ("down", ["CheckFailed"])])
+async def test_new_leader_reports_a_name_once_its_health_is_known(autojump_clock, vote, reasons):
     cluster = Cluster()
     cluster.declare()
     old_sim = cluster.sim

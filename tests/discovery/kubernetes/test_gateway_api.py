@@ -7,6 +7,7 @@ import json
 import msgspec
 import pytest
 
+from dnslb.discovery.events.refusal_text import refusal_report
 from dnslb.discovery.kubernetes.declaring_objects import declarations, parse_object, parse_parent
 from dnslb.discovery.kubernetes.gateway_api import Parents
 from dnslb.discovery.kubernetes.requests import SourceRequest
@@ -249,3 +250,30 @@ def test_gateways_still_serve_a_route_whose_listener_set_is_denied():
         {WEB: [IP_A]},
         {PAY: "unreadable-parent"},
     )
+
+
+@pytest.mark.parametrize(
+    ("reason", "kind", "advice"),
+    [
+        ("InvalidCertificateRef", "listener-certificate", "to the HTTP listener too"),
+        ("InvalidRouteKinds", "rejected", "status.parents"),
+    ],
+)
+def test_rejected_route_learns_the_condition_of_its_own_listener(reason, kind, advice):
+    condition = {"type": "ResolvedRefs", "status": "False", "reason": reason, "message": "hunter2"}
+    listeners = [listener(name="https", hostname=WEB), listener(hostname=PAY)]
+    parent = gateway(IP_A, *listeners, listeners=[{"name": "https", "conditions": [condition]}])
+    parts = declarations(
+        route([WEB, PAY], PUBLIC, status="False"), Parents({"infra/public": parent})
+    )
+    _, refusals = admit_once(make_name_table(AMS_SOURCE), {}, {AMS_SOURCE: list(parts)})
+    assert {refusal.name: refusal.kind for refusal in refusals} == {WEB: kind, PAY: "rejected"}
+    texts = {refusal.name: refusal_report(refusal).text for refusal in refusals}
+    assert [name for name, text in texts.items() if reason in text and advice in text] == [WEB]
+    assert "hunter2" not in texts[WEB]
+
+
+def test_route_without_hostnames_is_listed_for_its_event_but_declares_nothing():
+    parents = Parents({"infra/public": gateway(IP_A, listener(hostname=WEB))})
+    assert [part.hosts for part in declarations(route([], PUBLIC), parents)] == [()]
+    assert outcome(route([], PUBLIC), parents) == ({}, {})

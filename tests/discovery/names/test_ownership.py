@@ -6,7 +6,9 @@ import pytest
 
 from dnslb.decide.steps import run_to_completion
 from dnslb.discovery.declaring_object import DeclaringObject
+from dnslb.discovery.events.refusal_text import refusal_report
 from dnslb.discovery.names.admission import TableAdmission
+from dnslb.discovery.names.alerts import refusal_problems
 from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table
@@ -30,10 +32,22 @@ def admitted_namespaces(admission, objects, **evidence):
 
 
 def test_reserved_name_is_refused_until_the_reservation_ends(admission):
-    assert admitted_namespaces(admission, [STAGING], reserved={WEB: "shop"}) == []
+    assert (
+        admitted_namespaces(admission, [STAGING], reserved={WEB: "shop"}, reserved_until={WEB: 600})
+        == []
+    )
     assert [refusal.reason for refusal in admission.refusals] == [
-        "that name belongs to the namespace shop for ten minutes after it was last declared there"
+        (
+            "that name is reserved for the namespace shop until 1970-01-01T00:10:00Z, ten minutes "
+            "after it was last declared there"
+        )
     ]
+    (problem,) = refusal_problems(admission.refusals).values()
+    assert f"wait, or run dnslbctl release {WEB}" in problem.step
+    event_text = refusal_report(admission.refusals[0]).text
+    assert "another namespace until 1970-01-01T00:10:00Z" in event_text
+    assert "dnslbctl release" in event_text
+    assert "shop" not in event_text
     assert admitted_namespaces(admission, [STAGING]) == ["staging"]
 
 

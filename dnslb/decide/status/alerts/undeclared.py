@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited
 from dnslb.decide.state.undeclared_names import DeletionStage, DeletionState
 from dnslb.decide.status.explanations import format_time
-from dnslb.model.views.status import StatusAlert
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.views.status import AlertFacts, StatusAlert
 
 _IMPACT = "its records stay in DNS without failover"
 _DELETION_TEXT = f"{_IMPACT} until dnslb deletes them"
@@ -40,3 +42,19 @@ def undeclared_name_alert(name: str, deletion: DeletionState) -> StatusAlert:
     )
     is_routine = deletion.tombstone is not None and not needs_approval
     return StatusAlert.new("info" if is_routine else "warning", Kind.RELEASED, name, text, advice)
+
+
+def stranded_name_alert(lb: LoadBalancer) -> StatusAlert:
+    """Return the alert for one of the `failed_claimed_names`."""
+    addresses = tuple(sorted(lb.addresses))
+    text = (
+        f"every address of {lb.name} in DNS is down ({join_limited(addresses)}), and it cannot "
+        f"fail over: the namespace {lb.namespace} claims the name, but it is still reserved for "
+        "the namespace that last declared it"
+    )
+    advice = (
+        f"if the name is meant to move, run dnslbctl release {lb.name} to end the reservation; "
+        f"otherwise remove it from the namespace {lb.namespace}, or restore its last declaration"
+    )
+    facts = AlertFacts(failed=addresses, namespace=lb.namespace)
+    return StatusAlert.new("critical", Kind.RELEASED, lb.name, text, advice, facts)
