@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
+import io
 import os
-import re
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -14,6 +13,8 @@ from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import read_error_text
+from dnslb.config.syntax.toml import locate_keys
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 from dnslb.net.system.path_checks import exists
@@ -23,7 +24,6 @@ STATE_DIR = "/var/lib/dnslb"
 FILE_PREFIX = "file:"
 ENV = "env:"
 FILE_BYTES_MAX = 1 << 20
-_TABLE_HEADER = re.compile(r"\s*\[")
 _FILE_SETTING_KEYS = frozenset(
     [
         "bind-key-file",
@@ -72,7 +72,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
                 "installed in one directory: rename one of them"
             )
         secrets_by_filename[name] = content
-        installed_path = json.dumps(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
+        installed_path = toml_value(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
             text = text.replace(f"{quote}{prefix}{ref}{quote}", installed_path)
     rewritten_refs = _secret_references(tomllib.loads(text))
@@ -169,12 +169,8 @@ def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] =
     safely.
     """
     removed_keys = ("raft-bootstrap", *omit_keys)
-    lines = text.splitlines(keepends=True)
-    table_start = next((i for i, line in enumerate(lines) if _TABLE_HEADER.match(line)), len(lines))
-    drop_pattern = re.compile(rf"\s*({'|'.join(map(re.escape, (*overrides, *removed_keys)))})\s*=")
-    overrides_text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in overrides.items())
-    kept_lines = [line for line in lines[:table_start] if not drop_pattern.match(line)]
-    new_text = f"{overrides_text}\n{''.join((*kept_lines, *lines[table_start:])).lstrip()}"
+    overrides_text = "".join(f"{key} = {toml_value(value)}\n" for key, value in overrides.items())
+    new_text = f"{overrides_text}\n{_without_keys(text, (*overrides, *removed_keys)).lstrip()}"
     expected_settings = {**tomllib.loads(text), **overrides}
     for key in removed_keys:
         expected_settings.pop(key, None)
@@ -186,6 +182,29 @@ def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] =
         host_keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
         raise DnslbError(
             f"cannot rewrite the per-host settings in the configuration ({', '.join(host_keys)}). "
-            "Write each on one line, as key = value, with an unquoted key"
+            "Write each as key = value, not as a table"
         )
     return new_text
+
+
+def _without_keys(text: str, keys: Iterable[str]) -> str:
+    """Return valid TOML ``text`` without these top-level keys, whose values may span lines."""
+    lines = io.StringIO(text).readlines()  # Unlike `splitlines`, this splits only where TOML does.
+    line_by_path = locate_keys(text)
+    spans = []
+    for key in keys:
+        if numbers := [number for path, number in line_by_path.items() if path[:1] == (key,)]:
+            start = min(numbers) - 1
+            end = max(numbers)  # The line on which the last element begins.
+            while end < len(lines) and not _is_valid_toml("".join(lines[start:end])):
+                end += 1
+            spans.append(range(start, end))
+    return "".join(line for i, line in enumerate(lines) if not any(i in span for span in spans))
+
+
+def _is_valid_toml(text: str) -> bool:
+    try:
+        tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
+        return False
+    return True

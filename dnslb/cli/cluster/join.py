@@ -39,6 +39,7 @@ from dnslb.config.host_requirements import host_requirements
 from dnslb.config.load import default_control_socket, load_config
 from dnslb.config.syntax.errors import ConfigProblems, describe_value
 from dnslb.config.syntax.flag_types import Address, host_port
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.election.raft.storage.sibling_directories import SiblingMember, find_siblings
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
@@ -196,8 +197,8 @@ def _validate_config(file: HostFile, etc_dir: Path) -> None:
     Raises `DnslbError` if invalid.
     """
     with tempfile.TemporaryDirectory() as name:
-        secrets_prefix = f"{etc_dir / SECRETS}/".encode()
-        text = file.files[SETTINGS].replace(secrets_prefix, f"{name}/{SECRETS}/".encode())
+        secrets_prefix = _escaped_prefix(etc_dir / SECRETS)
+        text = file.files[SETTINGS].replace(secrets_prefix, _escaped_prefix(Path(name, SECRETS)))
         _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
@@ -331,9 +332,14 @@ def _with_relocated_paths(file: HostFile, etc_dir: Path) -> HostFile:
     """
     if etc_dir == Path(ETC):
         return file
-    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc_dir}/".encode())
-    text = text.replace(f'"{STATE_DIR}"'.encode(), f'"{etc_dir / "state"}"'.encode())
+    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), _escaped_prefix(etc_dir))
+    text = text.replace(f'"{STATE_DIR}"'.encode(), toml_value(str(etc_dir / "state")).encode())
     return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
+
+
+def _escaped_prefix(directory: Path) -> bytes:
+    """Return how a path below ``directory`` begins inside a quoted TOML string."""
+    return toml_value(f"{directory}/")[1:-1].encode()
 
 
 def _ensure_directory(directory: Path, mode: int) -> None:

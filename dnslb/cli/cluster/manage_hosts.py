@@ -6,7 +6,6 @@ operator's machine.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -32,6 +31,7 @@ from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.config.host_requirements import Requirement, host_requirements
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 from dnslb.net.system.path_checks import exists
@@ -162,7 +162,7 @@ def move_hosts(host_specs: Sequence[str], settings: Path | None, directory: Path
             "Moving these members at the same time breaks the quorum. To restore it, add this line"
         )
         print("to the top of dnslb.toml on every member, and restart all members:")
-        print(f"  raft-moved = {json.dumps(moves)}")
+        print(f"  raft-moved = {toml_value(moves)}")
     for member_id, address in members.items():
         command = f"dnslbctl raft add-voter {member_id} {address}"
         print(f"Then, on any member that can reach the leader: {command}")

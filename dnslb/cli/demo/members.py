@@ -24,6 +24,7 @@ import trio
 from dnslb.cli.demo.environment import AGENT_NAMES, AGENT_NUMBER_ENV_VAR, DemoFiles
 from dnslb.cli.demo.member_process import run_daemon
 from dnslb.cli.framework.control_client import call_control_api
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
@@ -64,12 +65,19 @@ class DemoMember:
         self._process: BaseProcess | None = None
 
     def write_config(self, files: DemoFiles, lb_toml: str) -> None:
-        self.config.write_text(
-            f'election = "raft"\ninstance-identifier = "{self.name}"\n'
-            f'raft-address = "{self.address}"\nraft-dir = "{files.directory}"\n'
-            f'provider = "file"\nfile-dir = "{files.zone.parent}"\nfile-shared = true\n'
-            f'control-socket = "{self.socket}"\nzone-sync-interval-upload = 0.2\n\n{lb_toml}'
-        )
+        settings = {
+            "election": "raft",
+            "instance-identifier": self.name,
+            "raft-address": str(self.address),
+            "raft-dir": str(files.directory),
+            "provider": "file",
+            "file-dir": str(files.zone.parent),
+            "file-shared": True,
+            "control-socket": str(self.socket),
+            "zone-sync-interval-upload": 0.2,
+        }
+        lines = (f"{key} = {toml_value(value)}" for key, value in settings.items())
+        self.config.write_text("\n".join((*lines, "", lb_toml)), encoding="utf-8")
 
     def start(
         self, *flags: str, context: ForkContext | SpawnContext = SPAWN, wait_for: Path | None = None

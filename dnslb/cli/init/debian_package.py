@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -10,6 +9,7 @@ from pathlib import Path
 from dnslb.cli.cluster.host_config import ETC
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.init.name_servers.named_conf import SESSION_KEY_PATH
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import LocalError
 from dnslb.net.system.path_checks import exists
 
@@ -57,7 +57,7 @@ def copy_keys_and_update_paths(text: str, key_paths: Iterable[Path], secrets_dir
                 file.write(content)
         except OSError as error:
             raise LocalError(f"{src} cannot be copied to {copy_path}: {error.strerror}") from error
-        text = text.replace(json.dumps(str(src)), json.dumps(str(copy_path)))
+        text = text.replace(toml_value(str(src)), toml_value(str(copy_path)))
     return text
 
 

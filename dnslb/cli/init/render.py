@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import textwrap
 from collections.abc import Collection, Iterator, Sequence
@@ -12,6 +11,7 @@ from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_findin
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import to_printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
@@ -84,7 +84,7 @@ def _owner_id_lines(sites: Sequence[SurveyedName], explicit_id: str | None) -> I
     if owner is not None:
         yield from _comment(other_owner_warning(owner))
     owner_id = owner.owner_id if owner else explicit_id or sites[0].location.zone[:63].strip("-_.")
-    yield f"owner-id = {json.dumps(owner_id)}  # identifies this installation in the zone"
+    yield f"owner-id = {toml_value(owner_id)}  # identifies this installation in the zone"
 
 
 def other_owner_warning(site: SurveyedName) -> str:
@@ -125,9 +125,9 @@ def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list
     comment_lines = [line for text in findings for line in _comment(text)]
     if site.records.cname and site.target is None:
         return comment_lines
-    name = json.dumps(site.name)
+    name = toml_value(site.name)
     settings = _lb_settings(site)
-    endpoints_toml = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
+    endpoints_toml = toml_value(_endpoints(site) or ["ADDRESS", "ADDRESS"])
     lines = [f"{name} = {endpoints_toml}"]
     if settings:
         comment_lines.insert(0, "")
@@ -135,7 +135,7 @@ def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list
         slow_reason = site.service_check.slow_reason if site.port else ""
         for key, value in settings.items():
             note = f"  # {slow_reason}" if slow_reason and key == "interval" else ""
-            lines.append(f"{key} = {json.dumps(value)}{note}")
+            lines.append(f"{key} = {toml_value(value)}{note}")
     is_complete = bool(site.records.addresses) and site.service_check.is_usable
     if site.target is not None:
         is_complete = not site.target.failure

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -22,6 +21,7 @@ from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permissi
 from dnslb.config.config import FLAGS_BY_TOML_KEY, Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.names import is_within
@@ -329,9 +329,9 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     if (file := first_location.file) is None or "file-dir" in first_location.settings:
         return lines
     files_by_zone = {location.zone: location.file for location in locations if location.file}
-    lines.append(f"file-dir = {json.dumps(str(file.parent))}")
+    lines.append(f"file-dir = {toml_value(str(file.parent))}")
     entries = ", ".join(
-        f"{json.dumps(zone)} = {json.dumps(str(zone_file))}"
+        f"{toml_value(zone)} = {toml_value(str(zone_file))}"
         for zone, zone_file in files_by_zone.items()
         if not _has_default_file_name(zone, zone_file, file.parent)
     )
@@ -343,17 +343,16 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
 def _toml_line(key: str, value: str) -> str:
     """Return the TOML line for a setting whose value is given as on the command line."""
     if FLAGS_BY_TOML_KEY[key].kind.is_switch:
-        return f"{key} = {json.dumps(FLAGS_BY_TOML_KEY[key].kind.read(value or 'true'))}"
+        return f"{key} = {toml_value(FLAGS_BY_TOML_KEY[key].kind.read(value or 'true'))}"
     if key not in ("cloudflare-zones", "route53-zones"):
-        return f"{key} = {json.dumps(value)}"
+        return f"{key} = {toml_value(value)}"
     zone_ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))
-    pairs = ", ".join(f"{json.dumps(zone)} = {json.dumps(id_)}" for zone, id_ in zone_ids.items())
-    return f"{key} = {{ {pairs} }}"
+    return f"{key} = {toml_value(zone_ids)}"
 
 
 def octodns_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     """Return the ``[octodns]`` table that is shared by all of these zones."""
-    arguments = (f"{key} = {json.dumps(value)}" for key, value in locations[0].octodns.items())
+    arguments = (f"{key} = {toml_value(value)}" for key, value in locations[0].octodns.items())
     return ["[octodns]", *arguments, *_zone_list_lines("dnslb-zones", locations)]
 
 
@@ -362,7 +361,7 @@ def _zone_list_lines(key: str, locations: Sequence[ZoneLocation]) -> list[str]:
     service = locations[0].service
     if service is None or service.lists_zones:
         return []
-    return [f"{key} = {json.dumps(sorted({location.zone for location in locations}))}"]
+    return [f"{key} = {toml_value(sorted({location.zone for location in locations}))}"]
 
 
 def _has_default_file_name(zone: str, file: Path, directory: Path) -> bool:

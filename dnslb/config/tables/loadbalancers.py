@@ -7,7 +7,6 @@ with the location in the configuration.
 from __future__ import annotations
 
 import contextlib
-import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -22,6 +21,7 @@ from dnslb.config.syntax.errors import (
     format_key_path,
 )
 from dnslb.config.syntax.toml import FromFile
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables import cname, split_horizon
 from dnslb.config.tables.endpoint_sources import read_sources
@@ -120,7 +120,7 @@ class LoadBalancerReader:
             key_origin = origin.child(key)
             if unquoted_names := _find_unquoted_dns_names(key, lb_value):
                 for path, is_table in unquoted_names:
-                    name = json.dumps(".".join(path), ensure_ascii=False)
+                    name = toml_value(".".join(path))
                     correction = f"[lb.{name}]" if is_table else f"{name} = [...]"
                     error_text = f"a name that contains dots must be quoted: write {correction}"
                     self.problems.error(origin.where(*path), error_text)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 from dnslb.config.syntax.errors import describe_value, format_key_path
 from dnslb.config.syntax.toml import FromFile
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.config.tables.http_options import health_check_secrets
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import (
@@ -87,7 +87,7 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
 def _parse_domain(key: str, table: dict[str, object]) -> str:
     """Return the domain that a table's key names. Raises `InvalidValue`."""
     if full_domain := _unquoted_domain(key, table):
-        raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(full_domain)}]")
+        raise InvalidValue(f"a domain must be quoted: write [discover.{toml_value(full_domain)}]")
     if (domain := to_name(key)).startswith("*"):
         correction = format_key_path(("discover", domain[2:]))
         raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")

@@ -17,6 +17,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import StateDirectory
+from dnslb.errors import DnslbError
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import Override, SetOverrides
 from dnslb.net.clock import Clock, wall_s
@@ -211,7 +212,6 @@ def test_command_that_would_overwrite_existing_files_is_refused(
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
         (COMMON_CONFIG.replace("keys/tsig.key", "keys/none.key"), "cannot read keys/none.key"),
         (COMMON_CONFIG.replace("keys/tsig.key", "raft.key"), "the name of raft.key is reserved"),
-        ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
         (
             'agents = ["alone"]\n' + COMMON_CONFIG,
             "lists alone, which is not a member of this cluster",
@@ -226,6 +226,31 @@ def test_invalid_configuration_is_rejected_before_host_files_are_written(
     run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
     assert message in capsys.readouterr().err
     assert not list(workdir.glob("*.dnslb"))
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize(
+    "setting",
+    ['agents = [\n  "a",  # ]\n\n  "b",\n]', '"agents" = ["a"]', "agents = '''\n[a]\n'''"],
+)
+def test_replaced_setting_may_span_lines(setting: str, newline: str) -> None:
+    before = '# \u2028 first\nnested = [\n  ["x"],\n]\n'.replace("\n", newline)
+    after = "# second\nttl = 5\n[lb]\nagents = 1\n".replace("\n", newline)
+    text = before + f"{setting}\n".replace("\n", newline) + after
+    assert override_settings(text, {"agents": ["c"]}) == f'agents = ["c"]\n\n{before}{after}'
+
+
+def test_rewrite_that_would_lose_another_setting_is_refused() -> None:
+    with pytest.raises(DnslbError, match="cannot rewrite the per-host settings"):
+        override_settings("agents.a = 1\nttl = 5\nagents.b = 1\n", {"agents": ["c"]})
+
+
+def test_paths_with_special_characters_stay_valid_toml(workdir: Path) -> None:
+    new_cluster()
+    directory = workdir / 'a"b\\c\U0001f310'
+    run_cluster_command("join", "a.dnslb", "-dir", str(directory))
+    settings = read_toml(directory / "dnslb.toml")
+    assert settings["bind-key-file"] == str(directory / "secrets/tsig.key")
 
 
 def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
