@@ -137,7 +137,7 @@ ALLOWED_IMPORTS = {
     "dnslb/decide/status/good.py": "import dnslb.decide.writes, dnslb.decide.health",
     "dnslb/control/good.py": "import dnslb.model, dnslb.api",
     "dnslb/election/raft/good.py": "import pysyncobj.node",
-    "dnslb/net/kubernetes/connection.py": "import kubernetes",
+    "dnslb/net/kubernetes/client_config.py": "import kubernetes",
     "dnslb/providers/octodns/provider.py": "import octodns",
     "dnslb/providers/octodns/worker.py": "import octodns.manager",
     "dnslbctl/good.py": "import dnslb.api, socket, asyncio",

@@ -1,9 +1,7 @@
 """A blocking connection to the API server, for worker threads.
 
-The `kubernetes` package is slow to import and large, so it is imported only here, and only for a
-kubeconfig that `static_config.py` cannot load, such as one with a credential plugin. Its generated
-models are not used: they drop unknown keys, and turn a MicroTime into a `datetime`, which they
-serialize differently than client-go does.
+The generated models of the `kubernetes` package are not used: they drop unknown keys, and turn a
+MicroTime into a `datetime`, which they serialize differently than client-go does.
 
 Each request is sent once, and redirects are not followed. No error contains a credential. Every
 response is limited in size and time.
@@ -15,10 +13,10 @@ import logging
 import socket
 import ssl
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple, NoReturn
+from typing import NoReturn
 from urllib.parse import urlencode
 
 import urllib3
@@ -43,8 +41,7 @@ from dnslb.errors import (
     KubernetesTemporary,
 )
 from dnslb.net.clock import boot_s
-from dnslb.net.http.proxy import proxy_for
-from dnslb.net.kubernetes.credential_plugin import SUBPROCESS_MODULE_WITH_TIMEOUT
+from dnslb.net.kubernetes.client_config import NotInPod, load_kubeconfig, load_service_account
 from dnslb.net.kubernetes.credentials_advice import (
     capture_root_log,
     credentials_advice,
@@ -52,13 +49,6 @@ from dnslb.net.kubernetes.credentials_advice import (
     is_plugin_error,
 )
 from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, as_sentence
-from dnslb.net.kubernetes.static_config import (
-    NotInPod,
-    StaticClientConfig,
-    UnreadableFile,
-    read_kubeconfig,
-    read_service_account,
-)
 from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.tls import trust_as_curl_does
 
@@ -84,76 +74,6 @@ _SOCKET_OPTIONS = [
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPINTVL", 5), 5),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPCNT", 6), 4),
 ]
-
-
-class _Client(NamedTuple):
-    """A loaded client configuration."""
-
-    server_url: str
-    pool: urllib3.PoolManager
-    has_certificate: bool
-    get_authorization: Callable[[], str]
-    """Returns the current Authorization header, or "". May run a credential plugin."""
-
-
-def _build_static_client(config: StaticClientConfig) -> _Client:
-    pool_options: dict[str, Any] = {
-        "cert_reqs": ssl.CERT_REQUIRED,
-        "socket_options": _SOCKET_OPTIONS,
-        "maxsize": _POOL_SIZE,
-        **config.tls_paths,
-    }
-    if config.server_name:
-        pool_options["server_hostname"] = config.server_name
-    if (proxy_url := proxy_for(config.server_url)) is None:
-        pool = urllib3.PoolManager(**pool_options)
-    elif proxy_url.lower().startswith("socks"):
-        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415 - needs PySocks
-
-        pool = SOCKSProxyManager(proxy_url, **pool_options)
-    else:
-        pool = urllib3.ProxyManager(proxy_url, **pool_options)
-    return _Client(config.server_url, pool, "cert_file" in config.tls_paths, config.auth_header)
-
-
-def _load_kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
-    """Load a kubeconfig with the `kubernetes` package."""
-    from kubernetes.client import Configuration  # noqa: PLC0415 - lazy
-    from kubernetes.client.rest import RESTClientObject  # noqa: PLC0415 - lazy
-    from kubernetes.config import ConfigException, exec_provider, kube_config  # noqa: PLC0415
-
-    for module in (exec_provider, kube_config):
-        vars(module)["subprocess"] = SUBPROCESS_MODULE_WITH_TIMEOUT
-
-    @contextmanager
-    def translate_config_errors() -> Iterator[None]:
-        try:
-            yield
-        except ConfigException as e:
-            raise ConfigError(str(e)) from e
-
-    def get_authorization() -> str:
-        # The package reruns a credential plugin when its token has expired.
-        with translate_config_errors():
-            settings: dict[str, Any] = dict(configuration.auth_settings())
-        headers = (str(auth["value"] or "") for auth in settings.values() if auth["in"] == "header")
-        # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip it.
-        return next((value.strip() for value in headers if len(value.split()) > 1), "")
-
-    configuration = Configuration()
-    configuration.socket_options = _SOCKET_OPTIONS
-    # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
-    configuration.proxy = None
-    configuration.no_proxy = ""
-    load: Callable[..., None] = kube_config.load_kube_config  # The package is only partly typed.
-    with translate_config_errors():
-        load(str(kubeconfig), context or None, configuration, persist_config=False)
-    server_url = str(configuration.host)
-    # A URL without a scheme means http, as in urllib3.
-    url = server_url if "://" in server_url else f"http://{server_url}"
-    configuration.proxy = configuration.proxy or proxy_for(url)
-    pool = RESTClientObject(configuration).pool_manager
-    return _Client(server_url, pool, bool(configuration.cert_file), get_authorization)
 
 
 class ApiServerConnection:
@@ -183,19 +103,18 @@ class ApiServerConnection:
         try:
             with capture_root_log() as log_messages:
                 if kubeconfig is None:
-                    self._client = _build_static_client(read_service_account(service_account_dir))
-                elif (static_config := read_kubeconfig(kubeconfig, context)) is not None:
-                    self._client = _build_static_client(static_config)
+                    self._config = load_service_account(service_account_dir)
                 else:
-                    self._client = _load_kubeconfig_client(kubeconfig, context)
-            self._pool = _install_connection_classes(self._client.pool)
+                    self._config = load_kubeconfig(kubeconfig, context)
+            pool = self._config.open_pool(_POOL_SIZE, _SOCKET_OPTIONS)
+            self._pool = _install_connection_classes(pool)
             headers = self._build_headers()
         except Exception as e:
             # The kubernetes package can raise any exception from YAML, base64, TLS or its own
             # lookups.
             raise ConfigError(self._config_error_message(e)) from e
         is_plaintext = self.server_url.startswith("http://")
-        has_credentials = "authorization" in headers or self._client.has_certificate
+        has_credentials = "authorization" in headers or self._config.has_certificate
         if kubeconfig and not has_credentials and not is_plaintext:
             # Reject a configuration without credentials: the server would treat us as anonymous,
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
@@ -206,7 +125,7 @@ class ApiServerConnection:
     @property
     def server_url(self) -> str:
         """The URL of the API server."""
-        return self._client.server_url
+        return self._config.server_url
 
     def close(self) -> None:
         self._pool.clear()
@@ -271,7 +190,7 @@ class ApiServerConnection:
         """Return the request headers with current credentials."""
         headers = dict(_DEFAULT_HEADERS)
         with self._lock, capture_root_log() as log_messages:
-            if authorization := self._client.get_authorization():
+            if authorization := self._config.authorization():
                 headers["authorization"] = authorization
         self._warn_plugin_failure(log_messages)
         if not all(value.isprintable() for value in headers.values()):
@@ -302,8 +221,8 @@ class ApiServerConnection:
     def _config_error_message(self, error: Exception) -> str:
         if self._kubeconfig and is_plugin_error(message := str(error)):
             return self._no_credentials_message(self._kubeconfig, [message])
-        if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
-            return f"{self._credentials_label} cannot be read: {error.reason}."
+        if isinstance(error, OSError) and error.filename == str(self._kubeconfig):
+            return f"{self._credentials_label} cannot be read: {error.strerror}."
         summary = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
         if isinstance(error, NotInPod):
             summary = f"dnslb is not running in a pod ({error})."
@@ -427,6 +346,8 @@ def _describe_config_error(error: Exception) -> str:
     problem_mark = getattr(error, "problem_mark", None)
     if problem_mark is not None:
         return f"invalid YAML at line {problem_mark.line + 1}, column {problem_mark.column + 1}."
+    if isinstance(error, OSError) and error.filename:
+        return f"cannot read {error.filename}: {error.strerror}."
     if isinstance(error, ConfigError | OSError):
         return as_sentence(str(error))
     return f"its content is invalid ({type(error).__name__})."

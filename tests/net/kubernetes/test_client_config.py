@@ -1,0 +1,103 @@
+"""Service accounts and kubeconfigs are loaded, and their rotated tokens are read."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+
+import pytest
+
+from dnslb.errors import ConfigError
+from dnslb.net.kubernetes import client_config
+from dnslb.net.kubernetes.client_config import load_kubeconfig, load_service_account
+from dnslb.net.kubernetes.connection import ApiServerConnection
+
+SERVER_URL = "https://127.0.0.1:1"
+POD_ENVIRON = {"KUBERNETES_SERVICE_HOST": "::1", "KUBERNETES_SERVICE_PORT": "1"}
+
+
+def write_kubeconfig(directory: Path, user: dict[str, object]) -> Path:
+    config = {
+        "current-context": "x",
+        "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+        "clusters": [{"name": "c", "cluster": {"server": SERVER_URL}}],
+        "users": [{"name": "other", "user": {"token": "wrong"}}, {"name": "u", "user": user}],
+    }
+    (directory / "config").write_text(json.dumps(config))
+    return directory / "config"
+
+
+@pytest.fixture
+def service_account_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for name, value in POD_ENVIRON.items():
+        monkeypatch.setenv(name, value)
+    (tmp_path / "token").write_text("first\n")
+    (tmp_path / "ca.crt").write_text("certificate")
+    return tmp_path
+
+
+def test_ipv6_address_of_the_api_server_gets_brackets(service_account_dir: Path) -> None:
+    assert load_service_account(service_account_dir).server_url == "https://[::1]:1"
+
+
+@pytest.mark.parametrize("is_pod", [True, False], ids=["pod", "kubeconfig"])
+def test_token_file_is_reread_after_a_minute(
+    service_account_dir: Path, monkeypatch: pytest.MonkeyPatch, is_pod: bool
+) -> None:
+    monkeypatch.setattr(client_config, "boot_s", lambda: 0.0)
+    kubeconfig = write_kubeconfig(service_account_dir, {"tokenFile": "token"})
+    config = load_service_account(service_account_dir) if is_pod else load_kubeconfig(kubeconfig)
+    (service_account_dir / "token").write_text("second")
+    assert config.authorization() == "Bearer first"
+    monkeypatch.setattr(client_config, "boot_s", lambda: 60.0)
+    assert config.authorization() == "Bearer second"
+
+
+def test_token_of_a_plugin_is_kept_until_it_expires(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    version = "client.authentication.k8s.io/v1"
+    output = tmp_path / "output"
+    credential = {"apiVersion": version, "kind": "ExecCredential", "status": {"token": "first"}}
+    output.write_text(json.dumps(credential))
+    plugin = {"apiVersion": version, "command": "/bin/cat", "args": [str(output)]}
+    monkeypatch.setattr(client_config, "boot_s", lambda: 0.0)
+    config = load_kubeconfig(write_kubeconfig(tmp_path, {"exec": plugin}))
+    output.write_text(output.read_text().replace("first", "second"))
+    monkeypatch.setattr(client_config, "boot_s", lambda: 600.0)
+    assert config.authorization() == "Bearer first"
+
+
+@pytest.mark.parametrize("name", ["token", "ca.crt"])
+def test_error_names_the_missing_or_empty_file_of_a_service_account(
+    service_account_dir: Path, name: str
+) -> None:
+    (service_account_dir / name).write_text("")
+    with pytest.raises(ConfigError, match=f"{service_account_dir / name} is empty"):
+        ApiServerConnection(None, service_account_dir)
+    (service_account_dir / name).unlink()
+    with pytest.raises(
+        ConfigError, match=f"cannot read {service_account_dir / name}: No such file"
+    ):
+        ApiServerConnection(None, service_account_dir)
+
+
+def test_missing_kubeconfig_is_not_reported_as_invalid(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="No such file or directory"):
+        ApiServerConnection(tmp_path / "absent")
+
+
+def test_kubeconfig_may_have_colons_in_its_name_a_bom_and_crlf(tmp_path: Path) -> None:
+    content = write_kubeconfig(tmp_path, {"token": "t"}).read_bytes()
+    path = tmp_path / "arn:aws:eks"
+    path.write_bytes(b"\xef\xbb\xbf" + content + b"\r\n")
+    assert load_kubeconfig(path).authorization() == "Bearer t"
+
+
+def test_inline_key_is_written_to_a_private_file(tmp_path: Path) -> None:
+    encoded_secret = base64.b64encode(b"secret").decode()
+    user = {"client-certificate-data": encoded_secret, "client-key-data": encoded_secret}
+    pool = load_kubeconfig(write_kubeconfig(tmp_path, {**user})).open_pool(1, [])
+    key_file = Path(pool.connection_pool_kw["key_file"])
+    assert (key_file.read_text(), key_file.stat().st_mode & 0o777) == ("secret", 0o600)
