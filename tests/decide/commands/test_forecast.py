@@ -11,6 +11,7 @@ import pytest
 from dnslb.api import messages
 from dnslb.control.command_preview import build_preview
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import GuardSettings
@@ -118,7 +119,15 @@ def check_against_votes(
         site_addresses = {e.address for e in endpoints if subject == f"site:{e.site}"}
         assert outcome.selected == site_addresses
     if not forecast.commands[0].risk and outcome.withdrawn & outcome.selected & working:
-        assert outcome.desired & working, "an unconfirmed drain left no working address"
+        overrides = (
+            find_override(state.sims[0].status.operator, outcome.name, e) for e in endpoints
+        )
+        forced_up = {
+            endpoint.address
+            for endpoint, override in zip(endpoints, overrides, strict=True)
+            if override is not None and override.kind == "force-up"
+        }
+        assert outcome.desired & (working | forced_up), "an unconfirmed drain left nothing usable"
     if not forecast.commands[0].risk:
         assert not outcome.returning_drained, "an unconfirmed drain added a drained address"
 

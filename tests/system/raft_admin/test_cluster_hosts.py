@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from dnslb.api.codec import from_time
+from dnslb.net.clock import wall_s
 from tests.system import daemons
 from tests.system.ports import free_port
+from tests.system.provider_setups import ZONE, BindSetup
+from tests.system.servers.named import StartNamed
 from tests.system.waiting import wait_for
 
 pytestmark = pytest.mark.slow
@@ -34,6 +40,9 @@ class Host:
 
     def join_and_start(self) -> None:
         run_cluster_command("join", f"{self.name}.dnslb", "-dir", str(self.directory))
+        self.start()
+
+    def start(self) -> None:
         flags = (f"-cfg={self.directory}/dnslb.toml", f"-control-socket={self.directory}/s")
         with self.log_file.open("ab") as log:
             self.process = daemons.Process(*flags, stderr=log)
@@ -119,3 +128,44 @@ def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None
     host_a.stop()
     # This needs a quorum, which only the two renewed members can form.
     wait_for(lambda: hosts, lambda: host_b.try_raft_command("barrier"))
+
+
+def test_member_keeps_the_earlier_ttl_and_the_history_of_the_single_instance(
+    hosts: list[Host], start_named: StartNamed, tmp_path: Path
+) -> None:
+    host = hosts[0]
+    host.directory.mkdir()
+    ctl = partial(daemons.run_dnslbctl, host.directory / "s")
+    dns_setup = BindSetup(tmp_path, start_named)
+    name = f"www.{ZONE}"
+
+    def run_single_instance(ttl: int, addresses: set[str]) -> str:
+        endpoints = [f"none://{address}:80" for address in sorted(addresses)]
+        shared = (
+            f'{dns_setup.toml}port = 0\nverify-servers = "127.0.0.1:{dns_setup.named.port}"\n'
+            f'[lb."{name}"]\nttl = {ttl}\nendpoints = {endpoints}\n'
+        )
+        own = f'election = "singleton"\nstate-dir = "{host.directory}/state"\n'
+        (host.directory / "dnslb.toml").write_text(own + shared)
+        host.start()
+        wait_for(lambda: [host], lambda: dns_setup.values(name) == addresses)
+        assert ctl("pause", "--reason", "before the join").returncode == 0
+        assert ctl("resume").returncode == 0
+        host.stop()
+        return shared
+
+    run_single_instance(3600, {"192.0.2.1"})
+    Path("all.toml").write_text(run_single_instance(1, {"192.0.2.1", "192.0.2.2"}))
+    stopped_wall = wall_s()
+    run_cluster_command("new", f"a=127.0.0.1:{free_port()}", "-cfg", "all.toml")
+    host.join_and_start()
+    wait_for(lambda: [host], dns_setup.markers)
+
+    drain = ctl("drain", "192.0.2.1", "--reason", "deploy", "--wait")
+    assert drain.returncode == 1
+    assert "resolvers may cache the address" in drain.stdout + drain.stderr
+    assert "DNS updates paused" in ctl("events", "--since", "1h").stdout
+    availability = ctl("availability", "--since", "1h")
+    start = re.search(r"no data before ([\d:.TZ-]+Z)", availability.stdout + availability.stderr)
+    assert start, availability
+    assert from_time(start[1]) < stopped_wall
