@@ -13,7 +13,10 @@ from dnslb.ports import Alerts
 
 EXPIRY_KIND = Kind.CERTIFICATE_EXPIRES
 ALERTS_MAX = 20
-_NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
+_NEXT_STEP = (
+    "renew the certificate, reload the server, and check why automatic renewal did not run; if the "
+    "server's own certificate is valid for longer, replace its intermediate or root certificate"
+)
 
 
 class CertificateExpiryAlerter:
@@ -69,5 +72,5 @@ class CertificateExpiryAlerter:
             self._alerts.clear(EXPIRY_KIND, day)
         self._expiry_dates = frozenset(days)
         for day in days:
-            message = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
+            message = f"the certificate chain of {join_limited(by_day[day], 3)} expires on {day}"
             self._alerts.put("warning", EXPIRY_KIND, day, message, _NEXT_STEP)

@@ -1,4 +1,4 @@
-"""Raises alerts for the certificates that the daemon presents to etcd, agents and Kubernetes.
+"""Raises alerts for the certificates and tokens presented to etcd, agents and Kubernetes.
 
 `dnslb.daemon.listeners.raft_tls` covers the member's certificate, and `endpoint_cert_alerts` those
 that health checks present.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -23,16 +23,19 @@ from dnslb.model.balancers.merge_discovered_endpoints import discovery_sources
 from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector, read_user_entry
+from dnslb.net.kubernetes.token_validity import token_validity
 from dnslb.net.tls import TlsFiles, client_context, read_validity, server_context
 from dnslb.ports import Alerts
 
 CHECK_INTERVAL_S = 60.0
 RECHECK_INTERVAL_S = 5.0
 """The interval while files cannot be loaded, which is normal for a moment during a renewal."""
+_LocateKubeconfig = Callable[[], tuple[Path | None, str]]
+"""Returns the file and the context that are in use; no file in a pod."""
 
 
 class PresentedCertificate(NamedTuple):
-    """A certificate that the configuration makes dnslb present."""
+    """A certificate or token that the configuration makes dnslb present."""
 
     setting: str
     """The setting or discovery source that selects it."""
@@ -42,10 +45,12 @@ class PresentedCertificate(NamedTuple):
     read: Callable[[], Validity]
     """Loads it as its user does, and returns its validity. Blocks, and raises `ConfigError`."""
     is_in_kubeconfig: bool = False
+    noun: str = "certificate"
+    next_step: str = "renew it; restart dnslb only if systemd passes the file as a credential"
 
     def describe_validity(self, validity: Validity, now_wall: float) -> str:
         state = validity.describe(now_wall)
-        return f"{self.description} {state}; without a valid certificate, {self.effect}"
+        return f"{self.description} {state}; without a valid {self.noun}, {self.effect}"
 
 
 def presented_certificates(
@@ -68,12 +73,9 @@ def presented_certificates(
             partial(_read_files, TlsFiles(healthd.ca, healthd.crt, healthd.key), server_context),
         )
     if config.kubernetes and (kubeconfig := config.kubernetes.kubeconfig):
-        yield PresentedCertificate(
-            "k8s-kubeconfig",
-            f"the client certificate in {kubeconfig}",
-            "this instance cannot hold the Lease",
-            partial(_read_kubeconfig, kubeconfig, ""),
-            is_in_kubeconfig=True,
+        effect = "this instance cannot hold the Lease"
+        yield from _in_kubeconfig(
+            "k8s-kubeconfig", str(kubeconfig), effect, lambda: (kubeconfig, "")
         )
     name_sources = (url for table in config.name_tables for url in table.sources)
     urls_by_cluster: dict[tuple[str, str], str] = {}
@@ -82,13 +84,32 @@ def presented_certificates(
             source = parse_url(url)
             urls_by_cluster.setdefault((source.kubeconfig, source.context), url)
     for (path, context), url in urls_by_cluster.items():
-        yield PresentedCertificate(
-            url,
-            f"the client certificate in the kubeconfig of {url}",
-            "nothing new is discovered in that cluster",
-            partial(_read_source_kubeconfig, kubeconfigs, path, context),
-            is_in_kubeconfig=True,
-        )
+        effect = "nothing new is discovered in that cluster"
+        locate = partial(kubeconfigs.choose, path, context)
+        yield from _in_kubeconfig(url, f"the kubeconfig of {url}", effect, locate)
+
+
+def _in_kubeconfig(
+    setting: str, file_text: str, effect: str, locate: _LocateKubeconfig
+) -> Iterator[PresentedCertificate]:
+    """Yield the client certificate and the token that a kubeconfig may have."""
+    yield PresentedCertificate(
+        setting,
+        f"the client certificate in {file_text}",
+        effect,
+        partial(_read_client_certificate, locate),
+        is_in_kubeconfig=True,
+    )
+    yield PresentedCertificate(
+        f"{setting} token",
+        f"the token in {file_text}",
+        effect,
+        partial(_read_token, locate),
+        is_in_kubeconfig=True,
+        noun="token",
+        next_step="replace it in the kubeconfig; the token of a service account's Secret does not "
+        "expire (see docs/guides/discovered-names.md)",
+    )
 
 
 def make_kubeconfig_selector(config: Config) -> KubeconfigSelector:
@@ -102,15 +123,26 @@ def _read_files(files: TlsFiles, build_context: Callable[[TlsFiles], ssl.SSLCont
     return read_validity(files.cert)
 
 
-def _read_source_kubeconfig(kubeconfigs: KubeconfigSelector, path: str, context: str) -> Validity:
-    kubeconfig, context = kubeconfigs.choose(path, context)
-    return Validity() if kubeconfig is None else _read_kubeconfig(kubeconfig, context)
-
-
-def _read_kubeconfig(kubeconfig: Path, context: str) -> Validity:
-    """Return the validity of a context's client certificate; unlimited if it uses none."""
+def _read_user(kubeconfig: Path, context: str) -> Mapping[str, object]:
     if not (user := read_user_entry(kubeconfig, context)):
         raise ConfigError(f"{kubeconfig} cannot be read, or has no user for the context")
+    return user
+
+
+def _read_token(locate: _LocateKubeconfig) -> Validity:
+    """Return the validity of a token in the file itself. A ``tokenFile`` is usually rotated."""
+    kubeconfig, context = locate()
+    if kubeconfig is None:
+        return Validity()
+    return token_validity(str(_read_user(kubeconfig, context).get("token", "")))
+
+
+def _read_client_certificate(locate: _LocateKubeconfig) -> Validity:
+    """Return the validity of a context's client certificate; unlimited if it uses none."""
+    kubeconfig, context = locate()
+    if kubeconfig is None:
+        return Validity()
+    user = _read_user(kubeconfig, context)
     if data := user.get("client-certificate-data"):
         try:
             return Validity.of_chain(base64.b64decode(str(data)))
@@ -173,7 +205,7 @@ class OwnCertificateAlerter:
         now_wall = self._clock.now().wall
         if validity.needs_attention(now_wall):
             message = certificate.describe_validity(validity, now_wall)
-            next_step = "renew it; restart dnslb only if systemd passes the file as a credential"
+            next_step = certificate.next_step
             self._alerts.put("warning", Kind.CERTIFICATE_EXPIRES, subject, message, next_step)
         else:
             self._alerts.clear(Kind.CERTIFICATE_EXPIRES, subject)

@@ -42,8 +42,8 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     certificates.add_report(make_report("stranger", {0: 5 * DAY_S}), agents)
     urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4, 2)]
     expected_messages_by_subject = {
-        "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
-        "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
+        "1970-01-02": f"the certificate chain of {', '.join(urls)} expires on 1970-01-02",
+        "1970-01-03": "the certificate chain of https://192.0.2.5:443 expires on 1970-01-03",
     }
     assert alerts.messages_by_subject == expected_messages_by_subject
     certificates.add_report(make_report("a", {}, is_complete=False), agents)  # it has restarted

@@ -60,6 +60,9 @@ class Setup:
         user = {"client-certificate": "own.pem"}
         if is_embedded:
             user = {"client-certificate-data": base64.b64encode(pem).decode()}
+        self.write_kubeconfig(user)
+
+    def write_kubeconfig(self, user: dict[str, str]) -> None:
         kubeconfig = {
             "current-context": "c",
             "contexts": [{"name": "c", "context": {"user": "u"}}],
@@ -153,4 +156,29 @@ async def test_reload_adds_and_removes_the_certificates_of_discovery_sources(cer
     alerter.reconfigure(certs.load(DISCOVERY))
     assert list(await certs.sentences(alerter)) == ["certificate-expires"]
     alerter.reconfigure(certs.load(""))
+    assert await certs.sentences(alerter) == {}
+
+
+def make_token(**claims: object) -> str:
+    payload = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
+    return f"e30.{payload}.hunter2"
+
+
+@pytest.mark.parametrize(
+    "replacement",
+    [make_token(sub="dnslb"), make_token(exp="soon"), make_token(exp=-1e99), "opaque", "a.ü.c"],
+)
+async def test_expiring_token_raises_a_warning_until_one_without_an_expiry_replaces_it(
+    certs: Setup, replacement: str
+) -> None:
+    now_wall = Clock().now().wall
+    certs.write_kubeconfig({"token": make_token(iat=now_wall - 86_400, exp=now_wall + 3600)})
+    config = certs.load(DISCOVERY)
+    alerter = OwnCertificateAlerter(config, Clock(), certs.alerts)
+    sentence = (await certs.sentences(alerter))["certificate-expires"]
+    assert sentence.startswith("the token in the kubeconfig of k8s://nodes")
+    assert "hunter2" not in sentence
+    (check_warning,) = certificate_warnings(config)
+    assert check_warning.endswith(sentence)
+    certs.write_kubeconfig({"token": replacement})
     assert await certs.sentences(alerter) == {}

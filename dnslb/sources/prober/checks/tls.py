@@ -92,7 +92,7 @@ async def run(
                 target = http.first_target(monitor)
                 tcp_stream = trio.SocketStream(sock_copy)
                 stream = await http.handshake(target, tcp_stream, context, services, monitor)
-                trust_store.record_certificate_expiry(monitor, stream.getpeercert())
+                trust_store.record_certificate_expiry(monitor, stream)
                 connection = _EncryptedConnection(sock, stream, monitor)
                 await connection.close_gracefully(await exchange(connection), deadline)
     except FailedBeforeCertificate as failure:

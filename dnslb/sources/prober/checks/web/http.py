@@ -53,6 +53,7 @@ from dnslb.sources.prober.checks.web.codec import (
     CheckResponse,
 )
 from dnslb.sources.prober.checks.web.cookies import Cookie, cookie_header, store_cookies
+from dnslb.sources.prober.checks.web.verified_chain import verified_periods
 from dnslb.sources.prober.result import (
     PASS_RESULT,
     CheckFailed,
@@ -344,12 +345,11 @@ class TrustStore:
             m: identity for m, identity in self.expiring_clients.items() if m in monitors
         }
 
-    def record_certificate_expiry(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
-        """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
-        valid_from = ssl.cert_time_to_seconds(certificate["notBefore"])
-        expiry = ssl.cert_time_to_seconds(certificate["notAfter"])
-        if _expires_soon(valid_from, expiry):
-            self.expiries[monitor] = expiry
+    def record_certificate_expiry(self, monitor: Monitor, stream: trio.SSLStream[Any]) -> None:
+        """Record whether a certificate in the verified chain of a connection expires soon."""
+        periods = verified_periods(stream)
+        if expiries := [period.expires_wall for period in periods if _expires_soon(*period)]:
+            self.expiries[monitor] = min(expiries)
         else:
             self.expiries.pop(monitor, None)
 
@@ -646,7 +646,7 @@ async def _send_request(
         stream: _Stream = tcp_stream
         if context is not None:
             tls_stream = stream = await handshake(hop, tcp_stream, context, services, monitor)
-            trust_store.record_certificate_expiry(monitor, tls_stream.getpeercert())
+            trust_store.record_certificate_expiry(monitor, tls_stream)
         exchange = CheckExchange(
             hop.target,
             hop.authority,

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
@@ -199,3 +201,34 @@ async def test_prepare_reloads_ca_files(tmp_path: Path) -> None:
         trust_store.context()
     await trust_store.reload_cas()
     assert trust_store.context().cert_store_stats()["x509_ca"] == 1
+
+
+def expiring_intermediate(not_after: datetime.datetime) -> tuple[trustme.CA, trustme.Blob]:
+    """Return a child of the trusted CA, and a certificate for it that ends at ``not_after``."""
+    child = TRUSTED_CA.create_child_ca()
+    original = x509.load_pem_x509_certificate(child.cert_pem.bytes())
+    builder = x509.CertificateBuilder(
+        original.issuer, original.subject, original.public_key(), x509.random_serial_number()
+    )
+    builder = builder.not_valid_before(original.not_valid_before_utc).not_valid_after(not_after)
+    for extension in original.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
+    key = serialization.load_pem_private_key(TRUSTED_CA.private_key_pem.bytes(), None)
+    pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    return child, trustme.Blob(pem)
+
+
+@pytest.mark.parametrize("is_issuer", [True, False])
+async def test_expiring_intermediate_is_recorded_only_if_it_is_in_the_verified_chain(
+    trust_store: TrustStore, is_issuer: bool
+) -> None:
+    not_after = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=20)
+    child, intermediate = expiring_intermediate(not_after)
+    leaf = (child if is_issuer else TRUSTED_CA).issue_cert("127.0.0.1")
+    chain = trustme.LeafCert(
+        leaf.private_key_pem.bytes(), leaf.cert_chain_pems[0].bytes(), [intermediate.bytes()]
+    )
+    assert (await run_check(trust_store, chain)).healthy
+    expiries = list(trust_store.expiries.values())
+    trust_store.retain_expiries(())
+    assert expiries == [int(not_after.timestamp())] * is_issuer
