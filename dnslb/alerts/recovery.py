@@ -111,7 +111,7 @@ def may_still_be_true(
     if kind == Kind.STEERING:
         return subject in status.steered and status.steered[subject].state == "unverified"
     if kind == Kind.DECLARATION_REFUSED:
-        return bool(status.unreadable_sources)
+        return _is_refusal_unknown(status, subject)
     if kind in (Kind.AGENT_SUSPECT, Kind.AGENT_SILENT):
         return any(agent.name == subject and not agent.fresh for agent in status.agents)
     if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
@@ -125,6 +125,14 @@ def may_still_be_true(
     if entry.scope not in ("name", "change"):
         return False
     return _is_name_unknown(status, kind, subject.partition(" ")[0], addresses, is_consequence)
+
+
+def _is_refusal_unknown(status: Status, subject: str) -> bool:
+    """Return whether the source of a refused object, which ends the subject, may be unreadable."""
+    sources = {source for table in status.name_tables for source in table.sources}
+    readable = sources.difference(status.unreadable_sources)
+    is_read = any(subject.endswith(f" in {source}") for source in readable)
+    return bool(status.unreadable_sources) and not is_read
 
 
 def _is_name_unknown(

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.alerts.recovery import may_still_be_true
 from dnslb.discovery.kubernetes.advice import SourceProblem, request_problem
 from dnslb.discovery.kubernetes.source_url import parse_url
 from dnslb.discovery.names.waiting_claims import CLAIMS_BYTES_MAX, claim_changes
@@ -136,3 +137,13 @@ async def test_copy_is_named_to_the_operator_but_not_to_the_owner():
     (problem,) = platform.reader.problems.values()
     assert problem.sentence.startswith("Ingress blog/web cannot declare")
     assert "may still route the host to it" in problem.sentence
+
+
+@pytest.mark.parametrize(("unreadable", "is_unknown"), [(FRA_SOURCE, True), (ROUTES, False)])
+async def test_only_its_own_unreadable_source_keeps_a_refusal_open(unreadable, is_unknown):
+    platform = PlatformSim(make_name_table(FRA_SOURCE, ROUTES))
+    platform.sources[0].objects = [make_object(IP_A), make_object(IP_A, "blog")]
+    await platform.run(2)
+    (key,) = platform.reader.problems
+    status = replace(platform.sim.status, unreadable_sources=(unreadable,))
+    assert may_still_be_true(status, key, frozenset()) == is_unknown
