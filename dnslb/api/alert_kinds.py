@@ -322,7 +322,8 @@ class Kind(StrEnum):
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
         "certificate expires soon", WARNING, "other",
         "Another certificate expires soon: an endpoint's, an agent's, `client-crt`, `etcd-crt`, "
-        "`healthd-crt` or a kubeconfig's, except from a credential plugin.", "Renew it.")
+        "`healthd-crt` or a kubeconfig's, except from a credential plugin. It also covers a token "
+        "that is written in a kubeconfig.", "Renew it.")
 
     # ------------------------------------------------------------------- held changes and overrides
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
@@ -494,6 +495,10 @@ class Kind(StrEnum):
     PASSWORD_EXPIRY = Entry("password-expiry", "provider password expiry",
         CRITICAL + WARNING, "provider",
         "The AutoDNS password expires soon.", "Change it at AutoDNS and in dnslb's configuration.")
+    PROVIDER_CAVEAT = Entry("provider-caveat", "provider caveat", WARNING + INFO, "provider",
+        "An octoDNS class has an [unreviewed version](../providers/octodns.md#other-versions), or "
+        "your names exceed a [quota](../providers/octodns.md#other-services) of its service.",
+        "Install the reviewed version, or stay within the quota.")
     BULK_REFUSED = Entry("bulk-refused", "bulk request rejected", WARNING, "provider",
         "AutoDNS refuses bulk updates, so zones are updated one at a time.",
         "Fix the quoted cause.")

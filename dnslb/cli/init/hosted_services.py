@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from dnslb.providers.octodns.installation import requirement_for
 from dnslb.providers.octodns.minimum_ttls import minimum_ttl, minimum_ttl_of_any_plan
-from dnslb.providers.octodns.write_behaviour import reviewed_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +40,7 @@ class HostedDnsService:
     @property
     def requirement(self) -> str:
         """The PyPI package of the octoDNS provider, pinned to the version that dnslb adapts."""
-        package = self.octodns_class_name.partition(".")[0].replace("_", "-")
-        return f"{package}=={reviewed_version(self.octodns_class_name)}"
+        return requirement_for(self.octodns_class_name)
 
     @property
     def ttl_min(self) -> int:

@@ -14,7 +14,7 @@ from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.config.syntax.toml_values import toml_value
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import to_printable
-from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
+from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR
 
 LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl

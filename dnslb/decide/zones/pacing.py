@@ -214,7 +214,7 @@ class RateLimitPacer:
         for name, record_count in counts.items():
             total_records += record_count
             costs[name] = cost = budget.limits.write_cost(read_calls, total_records)
-            if budget.budget.fits_burst(cost.calls):
+            if budget.budget.fits_burst(cost):
                 requested_cost = cost
         allowance = budget.request_grant(zone, RoutineKind.REPAIR, requested_cost, now_mono)
         held_names = {name for name, cost in costs.items() if allowance is None or cost > allowance}

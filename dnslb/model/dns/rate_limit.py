@@ -50,6 +50,8 @@ class CallLimits:
     """The number of times that one write reads the zone."""
     calls_per_record: int = 0
     """The API calls per added, changed or removed record; 0 if one call changes them all."""
+    writes_per_record: int = 0
+    """The same for the writes that the service counts."""
 
     def write_cost(self, read_calls: int, record_count: int) -> Cost:
         """Return the rate limit cost of a write that changes ``record_count`` records.
@@ -58,7 +60,8 @@ class CallLimits:
         takes.
         """
         write_calls = max(1, self.calls_per_record * record_count)
-        return Cost(self.reads_per_write * read_calls + write_calls, writes=1)
+        writes = max(1, self.writes_per_record * record_count)
+        return Cost(self.reads_per_write * read_calls + write_calls, writes)
 
 
 class _TokenBucket:
@@ -110,9 +113,9 @@ class RoutineCallBudget:
         )
         return max(ready_times, default=-math.inf)
 
-    def fits_burst(self, call_count: int) -> bool:
-        """Return whether a full budget allows ``call_count`` calls at once."""
-        return all(bucket.tokens_for(Cost(call_count)) <= bucket.burst for bucket in self._buckets)
+    def fits_burst(self, cost: Cost) -> bool:
+        """Return whether a full budget allows ``cost`` at once."""
+        return all(bucket.tokens_for(cost) <= bucket.burst for bucket in self._buckets)
 
     def interval_s(self, cost: Cost) -> float:
         """Return the seconds that the budget needs to refill by ``cost``."""

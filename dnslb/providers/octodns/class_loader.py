@@ -10,7 +10,6 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import re
-import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -20,6 +19,7 @@ from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
 from dnslb.model.sanitize_text import single_line, truncate
 from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.octodns.http_trace import HttpTrace
+from dnslb.providers.octodns.installation import install_command
 from dnslb.providers.octodns.worker_protocol import FailureKind, TaskFailure
 
 DETAIL_LENGTH_MAX = 65_536
@@ -127,7 +127,7 @@ def load_provider_class(name: str) -> Any:
     path, _, class_name = name.rpartition(".")
     package = path.partition(".")[0]
     if importlib.util.find_spec("octodns") is None:
-        raise ProviderRefusal(f"octoDNS is not installed: {_install_command(package)}")
+        raise ProviderRefusal(f"octoDNS is not installed: {install_command(package)}")
     try:
         with convert_provider_errors(f"cannot import the module {path}"):
             module = importlib.import_module(path)
@@ -139,7 +139,7 @@ def load_provider_class(name: str) -> Any:
             subject = "module" if importlib.util.find_spec(package) else "package"
             raise ProviderRefusal(
                 f"the octoDNS provider {name} needs the {subject} {missing_module}, which is not "
-                f"installed: {_install_command(package)}"
+                f"installed: {install_command(package)}"
             ) from error
         raise ProviderRefusal(
             f"the octoDNS provider {name} needs the module {missing_module}, which is not installed"
@@ -190,21 +190,6 @@ def create_provider(cls: Any, name: str, instance_id: str, settings: Mapping[str
             failure = TaskFailure("refused", message, error.failure.detail)
             raise ProviderClassError(failure) from error
         raise
-
-
-PACKAGED_CLASS_DIR = "/usr/local/lib/dnslb"
-"""Where the Debian package looks for provider classes; its own directory is replaced on upgrade."""
-
-
-def _install_command(package: str) -> str:
-    """Return the pip command that installs octoDNS and ``package`` into dnslb's environment.
-
-    Only packages named octodns_* are suggested, since any other name may belong to anyone on PyPI.
-    """
-    extra_package = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
-    if PACKAGED_CLASS_DIR in sys.path:
-        return f"python3 -m pip install --target {PACKAGED_CLASS_DIR} octodns{extra_package}"
-    return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{extra_package}"
 
 
 SECRET_LENGTH_MIN = 4

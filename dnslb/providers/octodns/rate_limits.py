@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 
 _MINUTE_S = 60.0
@@ -38,6 +40,24 @@ _ZONE_LIMITS_BY_PACKAGE = {"octodns_azure": (RateLimit(60, _MINUTE_S),)}
 """The known limits on the calls that list one zone. They do not slow down other zones."""
 
 
+class ZoneQuota(NamedTuple):
+    """A service's documented limits on the RRsets of one zone."""
+
+    records_per_rrset: int
+    writes_per_minute: int
+    """Each RRset counts as one write."""
+
+
+_QUOTA_BY_CLASS = {
+    "octodns_azure.AzureProvider": ZoneQuota(20, 200),
+    "octodns_azure.AzurePrivateProvider": ZoneQuota(20, 60),
+}
+
+
+def zone_quota(class_name: str) -> ZoneQuota | None:
+    return _QUOTA_BY_CLASS.get(class_name)
+
+
 def known_limits(class_name: str) -> tuple[RateLimit, ...]:
     """Return the documented limits that apply to one zone of the class with this dotted name."""
     package = class_name.partition(".")[0]
@@ -47,5 +67,8 @@ def known_limits(class_name: str) -> tuple[RateLimit, ...]:
 def call_limits(class_name: str) -> CallLimits | None:
     """Return the limits for the class with this dotted name; None if its service has none."""
     limits = _LIMITS_BY_PACKAGE.get(class_name.partition(".")[0], _DEFAULT_LIMITS)
+    if quota := zone_quota(class_name):
+        limits += (RateLimit(quota.writes_per_minute, _MINUTE_S, writes_only=True),)
+        return CallLimits(limits, READS_PER_WRITE, calls_per_record=1, writes_per_record=1)
     # Some provider classes need two calls per record: one to delete it and one to recreate it.
     return CallLimits(limits, READS_PER_WRITE, calls_per_record=2) if limits else None

@@ -128,6 +128,15 @@ class ListZonesResult(msgspec.Struct, frozen=True, tag="Zones"):
     zones: frozenset[str]
 
 
+class UnreviewedVersion(msgspec.Struct, frozen=True):
+    """An installed provider class whose version is not the reviewed one."""
+
+    writer_class: str
+    version: str
+    risks: str
+    """What dnslb may do because the class runs without its adapter; "" if none is lost."""
+
+
 class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
     """The result of `ReadZoneTask`: the zone's records and their metadata."""
 
@@ -138,6 +147,7 @@ class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
     """The number of HTTP requests that the provider class made for this task."""
     zone_id: str = ""
     """See `ZoneHints.zone_id`."""
+    unreviewed: UnreviewedVersion | None = None
 
 
 class TryEditsResult(msgspec.Struct, frozen=True, tag="Tried"):

@@ -15,6 +15,7 @@ from tests.doubles.hosted.record_services import NOT_FOUND_REPLY, Record, Record
 
 class Dnsimple(RecordService):
     host = "api.dnsimple.com"
+    ttl_min = 60
 
     def route(self, call: Call) -> Reply:
         body = json.loads(call.body or "{}")

@@ -12,7 +12,8 @@ import pytest
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers.octodns import class_loader
-from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR, ProviderClassError
+from dnslb.providers.octodns.class_loader import ProviderClassError
+from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR
 from dnslb.providers.octodns.worker import TaskExecutor
 from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderSpec
 from tests.doubles.octodns_shelf import NAME
@@ -41,7 +42,7 @@ def test_missing_package_or_class_error_names_what_to_install() -> None:
     )
     assert refusal_message("octodns_bind.nowhere.X") == (
         "the octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
-        f"which is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-bind"
+        f"which is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-bind==1.1.0"
     )
     assert refusal_message("octodns_bind.Rfc2137Provider") == (
         "the module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
@@ -54,14 +55,14 @@ def test_missing_package_or_class_error_names_what_to_install() -> None:
 def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert refusal_message("octodns_route53.Route53Provider") == (
-        f"octoDNS is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-route53"
+        f"octoDNS is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-route53==1.3.1"
     )
     assert refusal_message("octodns.provider.yaml.YamlProvider") == (
         f"octoDNS is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]'"
     )
     monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal_message("octodns_route53.Route53Provider").endswith(
-        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53"
+        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53==1.3.1"
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from dnslb.providers.octodns.adapters.azure import AzureAdapter
 from dnslb.providers.octodns.adapters.bunny import BunnyAdapter
@@ -28,7 +28,8 @@ from dnslb.providers.octodns.class_loader import (
     package_version,
 )
 from dnslb.providers.octodns.minimum_ttls import CLOUDFLARE_TTL_MIN_S
-from dnslb.providers.octodns.write_behaviour import reviewed_version
+from dnslb.providers.octodns.worker_protocol import UnreviewedVersion
+from dnslb.providers.octodns.write_behaviour import may_rewrite_zone, reviewed_version
 
 _CLOUDFLARE_DEFAULTS = {
     "min_ttl": CLOUDFLARE_TTL_MIN_S,
@@ -58,16 +59,41 @@ _ADAPTERS: dict[str, type[Adapter]] = {
     "octodns_hetzner.HetznerProvider": HetznerAdapter,
     "octodns_route53.Route53Provider": Route53Adapter,
 }
-_VERSION_BOUND_ADAPTERS: dict[str, type[Adapter]] = {
-    "octodns_azure.AzureBaseProvider": AzureAdapter,
-    "octodns_bunny.BunnyProvider": BunnyAdapter,
-    "octodns_digitalocean.DigitalOceanProvider": DigitalOceanAdapter,
-    "octodns_dnsimple.DnsimpleProvider": DnsimpleAdapter,
-    "octodns_gandi.GandiProvider": GandiAdapter,
-    "octodns_gcore._BaseProvider": GcoreAdapter,
-    "octodns_googlecloud.GoogleCloudProvider": GoogleAdapter,
-    "octodns_ns1.Ns1Provider": Ns1Adapter,
-    "octodns_scaleway.ScalewayProvider": ScalewayAdapter,
+
+
+class _BoundAdapter(NamedTuple):
+    adapter: type[Adapter]
+    risks: str
+    """What can happen without it, worded to follow "dnslb may"."""
+
+
+_GAP = "leave a name without addresses during an update"
+_VERSION_BOUND_ADAPTERS = {
+    "octodns_azure.AzureBaseProvider": _BoundAdapter(
+        AzureAdapter, "misread alias records, and need more than the role DNS Zone Contributor"
+    ),
+    "octodns_bunny.BunnyProvider": _BoundAdapter(
+        BunnyAdapter, f"overwrite routed or monitored records, and {_GAP}"
+    ),
+    "octodns_digitalocean.DigitalOceanProvider": _BoundAdapter(DigitalOceanAdapter, _GAP),
+    "octodns_dnsimple.DnsimpleProvider": _BoundAdapter(
+        DnsimpleAdapter, f"overwrite regional records, and {_GAP}"
+    ),
+    "octodns_gandi.GandiProvider": _BoundAdapter(
+        GandiAdapter, f"trust an incomplete listing, and {_GAP}"
+    ),
+    "octodns_gcore._BaseProvider": _BoundAdapter(
+        GcoreAdapter, "overwrite dynamic or disabled records, and use a TTL that the plan refuses"
+    ),
+    "octodns_googlecloud.GoogleCloudProvider": _BoundAdapter(
+        GoogleAdapter, "write a private zone instead of the public one, and miss routing policies"
+    ),
+    "octodns_ns1.Ns1Provider": _BoundAdapter(
+        Ns1Adapter, "overwrite linked records and filter chains"
+    ),
+    "octodns_scaleway.ScalewayProvider": _BoundAdapter(
+        ScalewayAdapter, "miss all but the first 1,000 records of a zone"
+    ),
 }
 """The adapters that apply only to the reviewed version of the class that implements ``_apply``.
 
@@ -88,9 +114,18 @@ def adapter_class_for(provider_class: type, settings: Mapping[str, Any]) -> type
     writer_class = class_defining_apply(provider_class)
     is_reviewed = package_version(writer_class) == reviewed_version(writer_class)
     if writer_class in _VERSION_BOUND_ADAPTERS and is_reviewed:
-        return _VERSION_BOUND_ADAPTERS[writer_class]
+        return _VERSION_BOUND_ADAPTERS[writer_class].adapter
     class_names = map(class_label, provider_class.__mro__)
     adapter_class = next((_ADAPTERS[name] for name in class_names if name in _ADAPTERS), Adapter)
     if adapter_class is HetznerAdapter and settings.get("backend") != "hcloud":
         return Adapter
     return adapter_class
+
+
+def unreviewed_version(writer_class: str) -> UnreviewedVersion | None:
+    """Return the installed version of the class that writes, if another one was reviewed."""
+    version = package_version(writer_class)
+    if may_rewrite_zone(writer_class) or version == reviewed_version(writer_class):
+        return None  # In the first case, the operator has already accepted the worst.
+    bound_adapter = _VERSION_BOUND_ADAPTERS.get(writer_class)
+    return UnreviewedVersion(writer_class, version, bound_adapter.risks if bound_adapter else "")
