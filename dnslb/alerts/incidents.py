@@ -29,6 +29,7 @@ from dnslb.alerts.display import (
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
+from dnslb.alerts.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
 from dnslb.alerts.root_causes import Key, key_of
 from dnslb.api.alert_kinds import Kind
@@ -63,6 +64,7 @@ class Notification:
     """Further lines for the end of the text."""
     harms: tuple[str, ...] = ()
     """The texts of the consequences that affect clients."""
+    recipient: Recipient = SOLE_RECIPIENT
 
     @property
     def id(self) -> str:
@@ -92,6 +94,8 @@ class _Group:
     """While a message is due, the root causes that an earlier sender could not deliver."""
     first_suspects: frozenset[str] = frozenset()
     """The `Problem.suspects` when it opened, which are no reason to send it again."""
+    receipts: Receipts = field(default_factory=Receipts)
+    """What some receivers have accepted, but not yet all."""
 
     def has_cause_of(self, problem: Problem) -> bool:
         """Return False for an alert with a new root cause, which is notified by itself."""
@@ -192,6 +196,24 @@ class IncidentLog:
             )
         if problems:
             self._restore(replace(incident, problems=problems), now.mono)
+            self._groups[incident.id].receipts = Receipts(group.receipts.firing if group else {})
+
+    def adopt_partly_sent(self, incident: Incident, source: IncidentLog, now: Now) -> None:
+        """Take over an incident of ``source`` if some receivers have it, and send it to the rest.
+
+        A broken receiver would otherwise prevent the handover for as long as the incident lasts.
+        """
+        receipts = source._groups[incident.id].receipts.firing
+        problems = tuple(p for p in incident.problems if p[:2] not in self._group_by_key)
+        if receipts and problems and not self.has_incident(incident.id):
+            self._restore(replace(incident, problems=problems), now.mono)
+            self._groups[incident.id].receipts = Receipts(dict(receipts))
+
+    def incidents_known_to(self, receiver_id: int) -> Iterator[Incident]:
+        """Yield the incidents whose resolution a receiver lacks, with its own delivery state."""
+        for group in self._groups.values():
+            if receiver_id not in group.receipts.resolved_ids:
+                yield group.receipts.as_known_to(receiver_id, group.incident)
 
     def continue_incident(self, incident: Incident, now: Now) -> None:
         """Continue another log's incident with its undelivered messages, as after a restart."""
@@ -356,6 +378,7 @@ class IncidentLog:
         )
         group = self._groups[incident_id] = group or _Group(incident)
         group.incident = incident
+        group.receipts = Receipts()
         group.first_suspects = frozenset().union(*(problem.suspects for problem in problems))
         for key in keys:
             self._add(key, group, now)
@@ -459,29 +482,34 @@ class IncidentLog:
 
     # -------------------------------------------------------------------------------- notifications
 
-    def due_messages(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
-        """Yield the notifications that are due, until each is reported to `record_delivery`."""
-        for group in self._groups.values():
-            incident = group.incident
+    def due_messages(
+        self, now: Now, remind_s: float | None = None, recipient: Recipient = SOLE_RECIPIENT
+    ) -> Iterator[Notification]:
+        """Yield a receiver's due notifications, until each is reported to `record_delivery`."""
+        for incident in self.incidents_known_to(recipient.id):
+            group = self._groups[incident.id]
             # A receiver may ignore the resolution of an incident that it does not know.
             if incident.unsent and (incident.problems or incident.severity == "critical"):
                 notes = () if incident.problems else (_ENDED_NOTE,)
-                alerts = self._alerts_to_send(group)
+                alerts = self._alerts_to_send(group, incident)
                 firing = {k: self._problems[k] for k in group.members if k in self._problems}
                 harms = tuple(p.harm for key, p in firing.items() if p.harm and p.root != key)
-                yield Notification(incident, "firing", alerts, notes=notes, harms=harms)
+                yield Notification(
+                    incident, "firing", alerts, notes=notes, harms=harms, recipient=recipient
+                )
             elif not incident.problems:
-                yield Notification(incident, "resolved")
+                yield Notification(incident, "resolved", recipient=recipient)
             elif remind_s and incident.severity == "critical":
                 age_s = now.wall - (incident.sent_wall or incident.since_wall)
                 if age_s >= remind_s and (alerts := shown_alerts(self._firing(group.members))):
                     # The alert that opened the incident may have ended.
                     current = replace(incident, summary=_summary(alerts[0], len(alerts) - 1))
-                    yield Notification(current, "firing", alerts, is_reminder=True)
+                    yield Notification(
+                        current, "firing", alerts, is_reminder=True, recipient=recipient
+                    )
 
-    def _alerts_to_send(self, group: _Group) -> tuple[StatusAlert, ...]:
+    def _alerts_to_send(self, group: _Group, incident: Incident) -> tuple[StatusAlert, ...]:
         """Return an incident's firing alerts, and those that ended before they were delivered."""
-        incident = group.incident
         firing = filter(group.has_cause_of, self._firing(group.members))
         by_key = {key_of(alert): alert for alert in shown_alerts(firing)}
         for alert in self._ended_alerts(group):
@@ -527,16 +555,30 @@ class IncidentLog:
         """Record a delivery. The incident may have changed while it was in progress."""
         if (group := self._groups.get(message.incident.id)) is None:
             return
+        receipts = group.receipts
+        sent = message.incident
         if message.state == "firing":
-            unsent = max(group.incident.unsent - message.incident.unsent, 0)
-            group.update(unsent=unsent, sent_wall=now.wall)
-            if not unsent:
-                group.forget_undelivered()
-            is_first = not (message.incident.sent_wall or group.incident.has_worsened)
+            is_first = not (sent.sent_wall or receipts.firing or group.incident.has_worsened)
             if is_first and self._has_seen_alerts and not _is_harmful(self._firing(group.members)):
                 group.update(affects_clients=False)  # That message could not report an impact.
+            receipts.record_firing(message.recipient.id, sent, group.incident.unsent, now.wall)
         elif not group.members:
-            self.forget_incident(message.incident.id)
+            receipts.resolved_ids.add(message.recipient.id)
+        self._settle(group, message.recipient.all_ids)
+
+    def settle_deliveries(self, receiver_ids: frozenset[int]) -> None:
+        """Stop waiting for the receivers that are no longer among ``receiver_ids``."""
+        for group in list(self._groups.values()) if receiver_ids else ():
+            self._settle(group, receiver_ids)
+
+    def _settle(self, group: _Group, receiver_ids: frozenset[int]) -> None:
+        """Count as sent what every receiver has accepted."""
+        was_unsent = bool(group.incident.unsent)
+        group.incident = group.receipts.settle(group.incident, receiver_ids)
+        if was_unsent and not group.incident.unsent:
+            group.forget_undelivered()
+        if receiver_ids <= group.receipts.resolved_ids:
+            self.forget_incident(group.incident.id)
 
 
 def _summary(alert: StatusAlert, others: int) -> str:

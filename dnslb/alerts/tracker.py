@@ -24,6 +24,7 @@ from dnslb.alerts.display import completed
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.problems import Problem, digest
+from dnslb.alerts.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.alerts.recovery import IsUnknown
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import Kind
@@ -138,7 +139,7 @@ class IncidentTracker:
             self.shared_log.update(problems, now, own_keys.__contains__, is_unknown)
         for log in self.logs:
             for incident in log.incidents:
-                if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
+                if not incident.problems and not can_send:
                     log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
 
@@ -311,14 +312,16 @@ class IncidentTracker:
         results = (log.current_alerts(incident_id) for log in self.logs)
         return next((alerts for alerts in results if alerts is not None), None)
 
-    def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
-        """Yield the notifications that this instance has to send, each with its log."""
+    def due(
+        self, now: Now, remind_s: float | None, recipient: Recipient = SOLE_RECIPIENT
+    ) -> Iterator[tuple[IncidentLog, Notification]]:
+        """Yield the notifications that this instance has to send a receiver, each with its log."""
         for log in self.logs:
-            for notification in log.due_messages(now, remind_s):
+            for notification in log.due_messages(now, remind_s, recipient):
                 incident = notification.incident
                 is_in_both_logs = log is self.own and incident.id in self._handoff_ids
                 is_handed_over = is_in_both_logs and not incident.unsent
-                if not is_handed_over and incident.kind != Kind.NOTIFY_FAILED:
+                if not is_handed_over:
                     yield log, notification
 
     def record_delivery(self, log: IncidentLog, message: Notification, now: Now) -> None:
@@ -343,14 +346,15 @@ class IncidentTracker:
         current_log.record_delivery(message, now)
         self.last_stored = current_log.incidents
 
-    def orphaned_incidents(self) -> list[Incident]:
-        """Return the notified incidents that no other instance would resolve for this one.
+    def orphaned_incidents(self, receiver_id: int = SOLE_RECIPIENT.id) -> list[Incident]:
+        """Return a receiver's incidents that no other instance would resolve for this one.
 
         A replica that has lost the Lease API cannot tell whether the others have too. It assumes
         so while its alert fires, since a page that stays open is safer than one that ends early.
         The cluster's problems do not end with this instance, so they must have ended themselves.
         """
-        incidents = (i for i in self.own.incidents if i.sent_wall or not i.unsent)
+        known = self.own.incidents_known_to(receiver_id)
+        incidents = (i for i in known if i.sent_wall or not i.unsent)
         incidents = (i for i in incidents if i.ended_wall or self._is_local(i.kind, i.severity))
         open_kinds = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
         if open_kinds:  # It cannot tell either whether the cluster has stored a stranded incident.
@@ -359,6 +363,8 @@ class IncidentTracker:
 
     def _hand_over_to_cluster_log(self, now: Now, *, can_send: bool) -> None:
         cluster_ids = {incident.id for incident in self._cluster_incidents}
+        ended_recurrences = self._ended_recurrences()
+        self._handoff_ids -= ended_recurrences
         for incident in self.own.incidents:
             is_open_in_both_logs = bool(incident.problems) and incident.id in cluster_ids
             if incident.id in self._handoff_ids and not is_open_in_both_logs:
@@ -368,12 +374,27 @@ class IncidentTracker:
                 is_notified = not (can_send and incident.unsent)
                 is_shared = incident.kind in _NO_LEADER or self._has_shared_id(incident)
                 is_shared |= incident.kind in _NO_TERM_KINDS
-                if is_notified and (is_shared or self._is_stranded(incident)):
+                if not (is_shared or self._is_stranded(incident)):
+                    continue
+                if is_notified:
                     self.shared_log.adopt_incident(incident, now)
+                else:
+                    self.shared_log.adopt_partly_sent(incident, self.own, now)
         self.last_stored = self._cluster_incidents
         # A later incident may have the id of one that has resolved.
         self._confirmed = tuple(i for i in self._confirmed if i.id in cluster_ids)
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
+        self._handoff_ids -= ended_recurrences
+
+    def _ended_recurrences(self) -> set[str]:
+        """Return the resolved own incidents that began after the cluster's of the same id ended.
+
+        A broken receiver keeps that one stored for hours. The working receivers have had its
+        resolution by then, and need another.
+        """
+        ended_walls = {i.id: i.ended_wall for i in self._cluster_incidents if not i.problems}
+        resolved = (i for i in self.own.incidents if not i.problems)
+        return {i.id for i in resolved if 0 < ended_walls.get(i.id, 0) < i.since_wall}
 
     def _is_local(self, kind: str, severity: str) -> bool:
         is_local = kind in self._local_alert_kinds or kind in _PROCESS_KINDS

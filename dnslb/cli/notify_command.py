@@ -65,7 +65,7 @@ async def _send_test_alert(config: Config) -> None:
 
     assert config.notify is not None
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    sender = Sender(notify_cfg, config.instance_id)
+    sender = Sender(notify_cfg, notify_cfg.receivers[0], config.instance_id)
     now_wall = wall_s()
     summary = f"test alert from {config.instance_id}: nothing is wrong"
     next_step = "no action is needed"

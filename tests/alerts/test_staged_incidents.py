@@ -14,7 +14,7 @@ from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.alerting.log_resolution import still_true_reason
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
+from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverBatch, FailoverDetector
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
@@ -32,7 +32,8 @@ class NotifyingController:
         sim.vote_all("up")
         sim.wait(70)
         self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
-        self.failover_log = FailoverLog()
+        self.failover_detector = FailoverDetector()
+        self.failover_batch = FailoverBatch()
         self.failover_payloads = []
 
     def collect_incidents(self, seconds, should_deliver=True):
@@ -62,12 +63,13 @@ class NotifyingController:
         messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
-            self.failover_log.observe(self.sim.status)
+            for failover in self.failover_detector.observe(self.sim.status):
+                self.failover_batch.add(failover)
             self.sim.wait(1)
-            if notification := self.failover_log.due_message(self.sim.now):
+            if notification := self.failover_batch.due_message(self.sim.now):
                 self.failover_payloads.append(build_payload(notification, "one", 0.0))
                 messages.append(self.failover_payloads[-1]["text"])
-                self.failover_log.finish_message(self.sim.now)
+                self.failover_batch.finish_message(self.sim.now)
         return messages
 
 

@@ -189,7 +189,9 @@ _ANY_FAILURE_WORSENS = Mutation(f"{_LOG}._update_group", _worsen_with_any_failur
 _UNKNOWN_RESOLVES = Mutation(f"{_LOG}.update", _update_ignoring_unknown_health, "has not recovered")
 MUTATIONS = {
     "a failed delivery is retried late": Mutation(
-        f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
+        f"{_NOTIFY}.receiver_queue._PAGE_BACKOFF",
+        Backoff(initial_s=300, max_s=300),
+        "silent: no page",
     ),
     "a new cause joins any open incident": Mutation(
         f"{_LOG}._group_with_evidence", _any_open_incident, "silent: no page"

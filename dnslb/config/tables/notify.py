@@ -20,6 +20,7 @@ from dnslb.config.tables.http_options import (
     secrets_in_headers,
     world_readable_files,
 )
+from dnslb.config.tables.receivers import Receiver
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
@@ -39,8 +40,9 @@ _URL = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class NotifyConfig:
-    """The notification settings. Alerts go to ``command`` or ``webhook``; at most one is set."""
+    """The notification settings. Alerts go to ``to``, and to either ``command`` or ``webhook``."""
 
+    to: tuple[Receiver, ...] = ()
     command: tuple[str, ...] = ()
     webhook: Secret | None = None
     webhook_secret: Secret | None = None
@@ -62,18 +64,22 @@ class NotifyConfig:
 
     @property
     def sends_alerts(self) -> bool:
-        """Whether a command or a webhook is configured to receive alerts."""
-        return bool(self.command) or self.webhook is not None
+        return bool(self.to or self.command) or self.webhook is not None
+
+    @property
+    def receivers(self) -> tuple[Receiver, ...]:
+        """All receivers. Their names omit a webhook's path and a command's arguments."""
+        if self.webhook is not None:
+            service = f"the webhook at {_host(self.webhook)}"
+            return (Receiver(0, service, url=self.webhook), *self.to)
+        if self.command:
+            return (Receiver(0, f"the command {self.command[0]}", self.command), *self.to)
+        return self.to
 
     @property
     def receiver_description(self) -> str | None:
-        """A description of the alert receiver that is safe to log.
-
-        It omits the webhook's path and the command's arguments, which may be secret.
-        """
-        if self.webhook is not None:
-            return f"the webhook at {_host(self.webhook)}"
-        return f"the command {self.command[0]}" if self.command else None
+        """A description of the receivers that is safe to log."""
+        return ", ".join(map(str, self.receivers)) or None
 
     @property
     def heartbeat_description(self) -> str | None:

@@ -27,6 +27,7 @@ from dnslb.api.text import plural
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
+from dnslb.config.tables.receivers import Receiver
 from dnslb.control.alert_facts import alert_message, alert_message_with_facts
 from dnslb.daemon.observe.logs import mask_secret
 from dnslb.decide.status.explanations import format_time
@@ -132,15 +133,16 @@ def _parse_retry_after_s(text: str, now_wall: float) -> float:
 
 
 class Sender:
-    """Sends notifications to the configured command or webhook.
+    """Sends notifications to one receiver.
 
     Loading its dependencies takes 0.2 s.
     """
 
-    def __init__(self, config: NotifyConfig, instance_id: str) -> None:
+    def __init__(self, config: NotifyConfig, receiver: Receiver, instance_id: str) -> None:
+        self._receiver = receiver
         self._config = config
         self._instance_id = instance_id
-        url = config.webhook
+        url = None if receiver.position else config.webhook
         self._webhook_client = None if url is None else WebhookClient(url.reveal())
 
     async def deliver(self, message: Notification, wall_s: float) -> DeliveryFailure | None:
@@ -150,7 +152,7 @@ class Sender:
         payload = build_payload(message, self._instance_id, wall_s, self._config)
         body = encode(payload)
         if self._webhook_client is None:
-            failure = await _run_notify_command(self._config.command, payload, body)
+            failure = await _run_notify_command(self._receiver.command, payload, body)
         else:
             headers = httpx.Headers({"Content-Type": "application/json"})
             headers.update({name: value.value for name, value in self._config.headers})
@@ -161,7 +163,7 @@ class Sender:
             return None
         if self._webhook_client is not None:
             await trio.to_thread.run_sync(self._reread_secrets)
-        return failure._replace(reason=f"{self._config.receiver_description} {failure.reason}")
+        return failure._replace(reason=f"{self._receiver} {failure.reason}")
 
     def _reread_secrets(self) -> None:
         """Reread the webhook's secret files for the next attempt. This call blocks."""
@@ -190,6 +192,7 @@ class Sender:
         for secret in config.secrets:
             mask_secret(secret.reveal())
         self._config = config
+        self._receiver = config.receivers[0]
         self._webhook_client = WebhookClient(url.reveal())
 
 
@@ -230,7 +233,7 @@ def build_payload(
         "installation": installation,
         "manual": manual_link,
         "reminder": message.is_reminder,
-        "affects_clients": incident.affects_clients,
+        "affects_clients": incident.affects_clients is True,
         "worsened": incident.has_worsened,
         "ended": None if duration_s is None else to_time(incident.ended_wall),
         "duration_seconds": duration_s,

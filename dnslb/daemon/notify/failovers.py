@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from typing import NamedTuple
 
 from dnslb.alerts.incidents import Notification
 from dnslb.alerts.problems import digest
@@ -20,8 +21,17 @@ MESSAGE_INTERVAL_S_MIN = 30.0
 _LINES_MAX = 20
 
 
-class FailoverLog:
-    """Collects the failovers and recoveries that this instance applies, and combines them."""
+class Failover(NamedTuple):
+    """An applied DNS change that withdrew a failed address or restored a recovered one."""
+
+    category: str
+    """Either "failover" or "recovery"."""
+    change: ChangeView
+    at: Now
+
+
+class FailoverDetector:
+    """Finds the failovers and recoveries that this instance applies."""
 
     def __init__(self) -> None:
         # By name, the addresses that have been down and were not added to DNS again since.
@@ -29,15 +39,9 @@ class FailoverLog:
         self._seen_keys: set[tuple[str, float | None]] = set()
         # The changes in the first status were applied before these messages were enabled.
         self._has_observed = False
-        self._counts: Counter[str] = Counter()
-        self._names: set[str] = set()
-        self._batch_lines: list[str] = []
-        self._batch_start: Now | None = None
-        self._pending_notification: Notification | None = None
-        self._not_before_mono = -math.inf
 
-    def observe(self, status: Status) -> None:
-        """Collect the new changes. Call this for every status, because some appear in only one.
+    def observe(self, status: Status) -> list[Failover]:
+        """Return the new changes. Call this for every status, because some appear in only one.
 
         A status lists only this instance's own writes, so the lease does not matter.
         """
@@ -52,13 +56,15 @@ class FailoverLog:
         }
         for name, addresses in down_by_lb.items():
             self._failed_addrs_by_lb.setdefault(name, set()).update(addresses)
+        failovers = []
         for change in changes:
             if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
                 category = self._classify_change(change, down_by_lb.get(change.key.name, set()))
                 if category and self._has_observed:
-                    self._add_to_batch(category, change, status.at)
+                    failovers.append(Failover(category, change, status.at))
         self._seen_keys = {(change.id, change.applied_wall) for change in changes}
         self._has_observed = True
+        return failovers
 
     def _classify_change(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
@@ -69,7 +75,20 @@ class FailoverLog:
             return "failover"
         return "recovery" if recoveries else ""
 
-    def _add_to_batch(self, category: str, change: ChangeView, now: Now) -> None:
+
+class FailoverBatch:
+    """Combines the failovers and recoveries that one receiver has not been sent yet."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[str] = Counter()
+        self._names: set[str] = set()
+        self._batch_lines: list[str] = []
+        self._batch_start: Now | None = None
+        self._pending_notification: Notification | None = None
+        self._not_before_mono = -math.inf
+
+    def add(self, failover: Failover) -> None:
+        category, change, now = failover
         self._batch_start = self._batch_start or now
         self._counts[category] += 1
         self._names.add(change.key.name)

@@ -57,7 +57,7 @@ EXAMPLE_SCRIPTS = dict(
 async def deliver(
     config: NotifyConfig, notification: Notification, now_wall: float = 1010.0
 ) -> str | None:
-    failure = await Sender(config, "fra-1").deliver(notification, now_wall)
+    failure = await Sender(config, config.receivers[0], "fra-1").deliver(notification, now_wall)
     return None if failure is None else failure.reason
 
 
@@ -138,7 +138,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
             webhook_secret=read_secret(f"file:{key_file}", {}),
             webhook_headers=(("Authorization", SourcedValue(f"file:{token_file}", "old")),),
         )
-        deliver = Sender(config, "fra-1").deliver
+        deliver = Sender(config, config.receivers[0], "fra-1").deliver
         key_file.write_text("no key")
         assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
         url_file.write_text("https://[half")
@@ -286,7 +286,8 @@ async def test_malformed_webhook_response_is_reported(response: bytes, reason: s
 )
 async def test_retry_after_header_is_parsed(retry_after: str, expected_delay_s: float) -> None:
     with running_http_server(FakeWebhookReceiver(lambda body: (429, ""), retry_after)) as url:
-        sender = Sender(NotifyConfig(webhook=Secret(url)), "fra-1")
+        config = NotifyConfig(webhook=Secret(url))
+        sender = Sender(config, config.receivers[0], "fra-1")
         failure = await sender.deliver(FIRING_NOTIFICATION, 1010.0)
     assert failure is not None
     assert failure.retry_after_s == expected_delay_s
@@ -322,7 +323,7 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
         config = with_authorization_header(
             NotifyConfig(webhook=Secret(url), user="kim", password=password), {}
         )
-        deliver = Sender(config, "fra-1").deliver
+        deliver = Sender(config, config.receivers[0], "fra-1").deliver
         password_file.write_text("new")
         assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
         assert await deliver(FIRING_NOTIFICATION, 1010.0) is None

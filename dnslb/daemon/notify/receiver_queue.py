@@ -1,0 +1,234 @@
+"""Sends one receiver its notifications, with retries that are independent of other receivers.
+
+The queue holds no messages about incidents. It asks the tracker which ones are due for its
+receiver, so that a late message describes the incident as it is by then.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, NamedTuple
+
+import trio
+
+from dnslb.alerts.incidents import IncidentLog, Notification
+from dnslb.alerts.receipts import Recipient
+from dnslb.alerts.tracker import IncidentTracker
+from dnslb.api.alert_kinds import Kind
+from dnslb.config.tables.notify import NotifyConfig
+from dnslb.config.tables.receivers import Receiver
+from dnslb.daemon.notify.failovers import Failover, FailoverBatch
+from dnslb.election.interfaces import EventRecorder
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import SEVERITIES
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
+from dnslb.ports import Alerts
+
+if TYPE_CHECKING:
+    from dnslb.daemon.notify.delivery import DeliveryFailure
+
+DELIVERY_ATTEMPTS_MAX = 30
+"""The attempts to deliver a message that is not about an open incident: about two hours."""
+FAILURE_ALERT_KIND = Kind.NOTIFY_FAILED
+CHECK_RECEIVER_STEP = (
+    "check the [notify] settings and the receiver, then run dnslb notify test --config FILE"
+)
+_DELIVERY_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
+_PAGE_BACKOFF = Backoff(initial_s=2.0, max_s=15.0)
+
+DeliverFn = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
+"""Sends one notification; see `dnslb.daemon.notify.delivery.Sender.deliver`."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueueContext:
+    """What the queues of all receivers share."""
+
+    clock: Clock
+    tracker: IncidentTracker
+    alerts: Alerts
+    record_event: EventRecorder
+    make_deliver_fn: Callable[[NotifyConfig, Receiver], Awaitable[DeliverFn]]
+    get_receiver_ids: Callable[[], frozenset[int]]
+    get_impact: Callable[[], str]
+    """Returns whether clients are affected now, as a sentence."""
+    on_progress: Callable[[], None]
+    """Is called when the tracker may have something new to store."""
+
+
+class _Retry(NamedTuple):
+    fail_count: int = 0
+    not_before_mono: float = -math.inf
+
+
+class ReceiverQueue:
+    """The deliveries to one receiver. ``receiver_id`` identifies it within this process."""
+
+    def __init__(
+        self, receiver_id: int, config: NotifyConfig, receiver: Receiver, context: QueueContext
+    ) -> None:
+        self.id = receiver_id
+        self.receiver = receiver
+        # The scope in which the notifier runs this queue.
+        self.cancel_scope = trio.CancelScope()
+        self._config = config
+        self._context = context
+        self._deliver: DeliverFn | None = None
+        self._failovers = FailoverBatch()
+        self._retries: dict[tuple[str, bool], _Retry] = {}
+        # The end of the wait that the receiver asked for with Retry-After.
+        self._not_before_mono = -math.inf
+        # The open incidents about this receiver's own failure, which it was not sent.
+        self._own_failure_ids: set[str] = set()
+        self._due_event = trio.Event()
+
+    def reconfigure(self, config: NotifyConfig, receiver: Receiver) -> None:
+        """Apply new settings for the same destination, and retry without a backoff."""
+        if str(receiver) != str(self.receiver):
+            self._clear_failure()
+        if config != self._config:
+            self._config = config
+            self._deliver = None
+        if not config.failovers:
+            self._failovers = FailoverBatch()
+        self.receiver = receiver
+        self._retries = {}
+        self._not_before_mono = -math.inf
+
+    def close(self) -> None:
+        """Stop delivering, because the receiver is no longer configured."""
+        self.cancel_scope.cancel()
+        self._clear_failure()
+
+    def add_failover(self, failover: Failover) -> None:
+        self._failovers.add(failover)
+
+    def poll(self) -> None:
+        """Skip the messages that are not for this receiver, and wake `run` for the others."""
+        for incident_log, message in list(self._due_messages()):
+            if self.wants(message.incident):
+                self._due_event.set()
+                continue
+            if message.state == "resolved":
+                self._own_failure_ids.discard(message.incident.id)
+            elif message.incident.kind == FAILURE_ALERT_KIND:
+                self._own_failure_ids.add(message.incident.id)
+            self._finish(incident_log, message)
+
+    def wants(self, incident: Incident) -> bool:
+        """Return whether an incident is severe enough, and not about this receiver's failure."""
+        if SEVERITIES.index(incident.severity) > SEVERITIES.index(self.receiver.severity):
+            return False
+        if incident.kind != FAILURE_ALERT_KIND:
+            return True
+        subjects = {subject for _, subject, _ in incident.problems}
+        subjects.add(incident.subject or FAILURE_ALERT_KIND)
+        return self._alert_subject not in subjects and incident.id not in self._own_failure_ids
+
+    async def run(self) -> None:
+        """Deliver at most one message per `poll`; some receivers accept only one per second.
+
+        Each message has its own backoff, so that one that is rejected does not block the rest.
+        """
+        while True:
+            self._due_event = trio.Event()
+            await self._due_event.wait()
+            due = [(log, msg) for log, msg in self._due_messages() if self.wants(msg.incident)]
+            mono = self._context.clock.now().mono
+            self._retries = {_key(msg): self._retries.get(_key(msg), _Retry()) for _, msg in due}
+            ready = [pair for pair in due if self._retries[_key(pair[1])].not_before_mono <= mono]
+            if ready and mono >= self._not_before_mono:
+                await self._attempt_delivery(*min(ready, key=lambda pair: self._sort_key(pair[1])))
+
+    def _due_messages(self) -> Iterator[tuple[IncidentLog | None, Notification]]:
+        """Yield the undelivered messages, each with its incident's log if it has one."""
+        now = self._context.clock.now()
+        recipient = Recipient(self.id, self._context.get_receiver_ids())
+        yield from self._context.tracker.due(now, self._config.remind_every_s, recipient)
+        if message := self._failovers.due_message(now):
+            yield None, message
+
+    def _sort_key(self, message: Notification) -> tuple[bool, int, int]:
+        severity_rank = SEVERITIES.index(message.incident.severity)
+        return not _is_page(message), self._retries[_key(message)].fail_count, severity_rank
+
+    async def _attempt_delivery(self, owner_log: IncidentLog | None, message: Notification) -> None:
+        failure_count = self._retries[_key(message)].fail_count + 1
+        if await self.try_send(message):
+            # The receiver works again, so the other messages need not wait for their backoff.
+            self._retries = {key: _Retry(retry.fail_count) for key, retry in self._retries.items()}
+        elif _is_incident_open(message) or failure_count < DELIVERY_ATTEMPTS_MAX:
+            backoff = _PAGE_BACKOFF if _is_page(message) else _DELIVERY_BACKOFF
+            delay_s = backoff.delay_s(failure_count, random.random())
+            retry_mono = self._context.clock.now().mono + delay_s
+            self._retries[_key(message)] = _Retry(failure_count, retry_mono)
+            return
+        self._finish(owner_log, message)
+
+    def _finish(self, owner_log: IncidentLog | None, message: Notification) -> None:
+        """Record that a message was delivered, skipped or given up."""
+        now = self._context.clock.now()
+        if owner_log is None:
+            self._failovers.finish_message(now)
+        else:
+            self._context.tracker.record_delivery(owner_log, message, now)
+            self._context.on_progress()
+
+    async def try_send(self, message: Notification) -> bool:
+        """Make one attempt to deliver a message, report the result, and return whether it did."""
+        context = self._context
+        config = self._config
+        deliver = self._deliver
+        if deliver is None:
+            deliver = await context.make_deliver_fn(config, self.receiver)
+            self._deliver = deliver if config is self._config else None
+        if message.state == "firing":
+            message = replace(message, impact=context.get_impact())
+        failure = await deliver(message, context.clock.now().wall)
+        if failure is None:
+            self._clear_failure()
+            state = "reminder" if message.is_reminder else message.state
+            text = f"notification sent ({state}): {message.incident.title}{message.others_suffix}"
+            text += f", to {self.receiver}" if self.receiver.position else ""
+            context.record_event("notified", text, incident=message.incident.id)
+        elif config is self._config:
+            self._not_before_mono = context.clock.now().mono + failure.retry_after_s
+            self.report_failure(failure.reason, CHECK_RECEIVER_STEP)
+        return failure is None
+
+    def report_failure(self, reason: str, next_step: str) -> None:
+        """Raise this receiver's alert, which lasts until it accepts a message or is removed."""
+        if not self.cancel_scope.cancel_called:
+            raise_failure_alert(self._context.alerts, self._alert_subject, reason, next_step)
+
+    def _clear_failure(self) -> None:
+        self._context.alerts.clear(FAILURE_ALERT_KIND, self._alert_subject)
+
+    @property
+    def _alert_subject(self) -> str:
+        if not self.receiver.position:
+            return FAILURE_ALERT_KIND
+        return f"receiver {self.receiver.position}, {self.receiver.service}"
+
+
+def raise_failure_alert(alerts: Alerts, subject: str, reason: str, next_step: str) -> None:
+    sentence = f"notifications cannot be delivered: {reason}"
+    alerts.put("warning", FAILURE_ALERT_KIND, subject, sentence, next_step)
+
+
+def _is_incident_open(message: Notification) -> bool:
+    return message.state == "firing" and bool(message.incident.problems)
+
+
+def _key(message: Notification) -> tuple[str, bool]:
+    """Return what a message's attempts are counted by. They begin again when its incident ends."""
+    return message.id, _is_incident_open(message)
+
+
+def _is_page(message: Notification) -> bool:
+    is_new = _is_incident_open(message) and not message.is_reminder
+    return is_new and message.incident.severity == "critical"
