@@ -171,8 +171,11 @@ class RaftCoordinator(Coordinator):
             raise CommandRefused(str(error)) from error
         # End the back-off of the zones that the instance's markers have blocked. Without the lease,
         # the command is refused, but no zone has been claimed yet either.
-        with contextlib.suppress(CommandRefused):
-            await self._daemon.execute_command(Command("sync", (), "cluster join"), _SYNC_WAIT_S)
+        instances = election.machine.state.facts.replaced_instances.values()
+        if any(instance.markers for instance in instances):
+            sync = Command("sync", (), "cluster join")
+            with contextlib.suppress(CommandRefused):
+                await self._daemon.execute_command(sync, _SYNC_WAIT_S)
         return b"stored"
 
     async def _yield_leadership(self) -> None:

@@ -164,7 +164,9 @@ def test_member_keeps_the_earlier_ttl_and_the_history_of_the_single_instance(
     drain = ctl("drain", "192.0.2.1", "--reason", "deploy", "--wait")
     assert drain.returncode == 1
     assert "resolvers may cache the address" in drain.stdout + drain.stderr
-    assert "DNS updates paused" in ctl("events", "--since", "1h").stdout
+    events = ctl("events", "--since", "1h").stdout
+    assert "DNS updates paused" in events
+    assert "refused 'sync'" not in events
     availability = ctl("availability", "--since", "1h")
     start = re.search(r"no data before ([\d:.TZ-]+Z)", availability.stdout + availability.stderr)
     assert start, availability
