@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from dnslb.cli.cluster.host_file import SECRETS
+from dnslb.cli.cluster.host_file import INSTALLED_NAME_RE, SECRETS
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import read_error_text
@@ -62,6 +62,11 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     for ref, prefix in dict.fromkeys(_secret_references(document)):
         name = Path(ref).name
         content = _read_env_secret(path, ref) if prefix == ENV else _read_referenced_file(path, ref)
+        if not INSTALLED_NAME_RE.fullmatch(f"{SECRETS}/{name}"):
+            raise DnslbError(
+                f"{path}: a host file cannot hold {ref} under that name; rename it to use only "
+                "ASCII letters, digits and underscores, and after the first character . or -"
+            )
         if name in GENERATED_FILES:
             raise DnslbError(
                 f"{path}: the name of {ref} is reserved for the cluster's certificates; rename it"

@@ -23,7 +23,7 @@ SETTINGS = "dnslb.toml"
 SECRETS = "secrets"
 AGENT_ENV = "agent.env"
 AGENT = "agent"
-_NAME = re.compile(
+INSTALLED_NAME_RE = re.compile(
     rf"{re.escape(SETTINGS)}|{re.escape(AGENT_ENV)}|({SECRETS}|{AGENT})/[A-Za-z0-9_][A-Za-z0-9._-]*"
 )
 
@@ -84,7 +84,9 @@ def read(path: Path) -> HostFile:
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: {error}"
         ) from error
-    if host_file.format != FORMAT_VERSION or not all(map(_NAME.fullmatch, host_file.files)):
+    if host_file.format != FORMAT_VERSION or not all(
+        map(INSTALLED_NAME_RE.fullmatch, host_file.files)
+    ):
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: install the same dnslb "
             "version here as on the machine that created the file"

@@ -245,6 +245,15 @@ def test_rewrite_that_would_lose_another_setting_is_refused() -> None:
         override_settings("agents.a = 1\nttl = 5\nagents.b = 1\n", {"agents": ["c"]})
 
 
+def test_secret_whose_name_join_would_reject_is_refused_at_once(
+    workdir: Path, capsys: Capture
+) -> None:
+    (workdir / "keys/tsig.key").rename(workdir / "keys/my key")
+    (workdir / "dnslb.toml").write_text(COMMON_CONFIG.replace("tsig.key", "my key"))
+    run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
+    assert "cannot hold keys/my key under that name" in capsys.readouterr().err
+
+
 def test_paths_with_special_characters_stay_valid_toml(workdir: Path) -> None:
     new_cluster()
     directory = workdir / 'a"b\\c\U0001f310'
