@@ -148,7 +148,21 @@ class RaftElection:
             # Storage and consensus.
             self._storage = storage = _MemberStorage(options, clock, record_event, exit_stack)
             self.machine = machine = ReplicatedStateMachine()
-            self.node = node = self._make_node(options, clock, rng, dial, verify_peer)
+            timings = TIMING_PROFILES[options.timing_profile]
+            settings = RaftSettings(timings, COMMAND_VERSION, compacts_in_background=True)
+            member = RaftMember(options.me.id, storage.log, machine, settings, rng, clock.now())
+            self.node = node = RaftNode(
+                member,
+                clock,
+                on_change=self._after_event,
+                on_refusal=self._on_connection_failure,
+                on_peer_message=self._on_peer_message,
+                rng=rng,
+                dial=dial,
+                verify_peer=verify_peer,
+                address=options.me.address,
+                new_address_by_old=options.moves,
+            )
 
             # The state store and the lease.
             self.store = RaftStateStore(node, machine, storage.nonce)
@@ -174,7 +188,14 @@ class RaftElection:
 
             # Membership and status.
             self._membership = membership = MembershipManager(node)
-            self._cluster_bootstrap = self._make_bootstrap(options)
+            self._cluster_bootstrap = ClusterBootstrap(
+                node,
+                membership,
+                forwarder,
+                options.initial_members,
+                may_bootstrap=not storage.stopped_sibling,
+                has_pending_handover=daemon.has_pending_handover,
+            )
             self._removal_notifier = removals = RemovalNotifier(node, record_event, forwarder.send)
             self._command_executor = RaftCommands(
                 node, elector, membership, forwarder, removals, record_event, daemon.request_stop
@@ -196,41 +217,6 @@ class RaftElection:
                 node.member.tick(clock.now())
             self._raft_config = node.member.committed_configuration
             self._exit_stack = exit_stack.pop_all()
-
-    def _make_node(
-        self,
-        options: MemberOptions,
-        clock: Clock,
-        rng: random.Random,
-        dial: DialFn,
-        verify_peer: VerifyPeer,
-    ) -> RaftNode:
-        info = options.me
-        timings = TIMING_PROFILES[options.timing_profile]
-        settings = RaftSettings(timings, COMMAND_VERSION, compacts_in_background=True)
-        member = RaftMember(info.id, self._storage.log, self.machine, settings, rng, clock.now())
-        return RaftNode(
-            member,
-            clock,
-            on_change=self._after_event,
-            on_refusal=self._on_connection_failure,
-            on_peer_message=self._on_peer_message,
-            rng=rng,
-            dial=dial,
-            verify_peer=verify_peer,
-            address=info.address,
-            new_address_by_old=options.moves,
-        )
-
-    def _make_bootstrap(self, options: MemberOptions) -> ClusterBootstrap:
-        return ClusterBootstrap(
-            self.node,
-            self._membership,
-            self.forwarder,
-            options.initial_members,
-            may_bootstrap=not self._storage.stopped_sibling,
-            has_pending_handover=self._daemon.has_pending_handover,
-        )
 
     @property
     def voters(self) -> tuple[str, ...]:
