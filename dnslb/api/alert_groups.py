@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from dnslb.api.alert_kinds import entry_of
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import MORE, display_subject
+from dnslb.api.approval_advice import SUGGESTED_ARGUMENTS_MAX, approve_withdrawals_command
 from dnslb.api.legacy_text import approve_step
 from dnslb.api.text import and_more
 
@@ -78,8 +79,10 @@ def _next_step(
     """Return one step for all alerts of a group."""
     kind_entry = entry_of(rows[0]["kind"])
     next_steps = {alert["next"] for alert in rows}
-    if held and is_complete:
+    if is_complete and 0 < len(held) <= SUGGESTED_ARGUMENTS_MAX:
         return f"review them with dnslbctl changes; to apply them all, run {approve_step(held)}"
+    if held and rows[0]["kind"] == Kind.HELD_WITHDRAWAL:
+        return f"to review and apply them, run {approve_withdrawals_command()}"
     if held:
         return "list them with dnslbctl changes; dnslbctl approve takes up to 100 ids at a time"
     if len(next_steps) == 1:

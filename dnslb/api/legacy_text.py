@@ -33,7 +33,8 @@ def about(
     ``step`` is the alert's next step, and ``names`` contains the names of all load balancers.
     """
     about_fields: messages.About = {}
-    if held_ids := step.partition(_APPROVE)[2].partition(",")[0].split():
+    held_ids = step.partition(_APPROVE)[2].partition(",")[0].split()
+    if held_ids and not held_ids[0].startswith("--"):
         about_fields["held"] = held_ids
     # The subject may be an RRset, written as "NAME TYPE".
     if affected_names := _names_in([subject.partition(" ")[0], *step.split()], names):
@@ -142,10 +143,16 @@ def change_in_past_tense(message: str) -> str:
     rrset, change, reason = match.groups()
     if change == "sets the TTL":
         return f"{rrset}: changed the TTL{' ' if reason.startswith('from ') else '; '}{reason}"
+    return f"{rrset}: {past_tense(change)}; {reason}"
+
+
+def past_tense(change: str) -> str:
+    """Reword ``adds 192.0.2.1, withdraws 192.0.2.2`` for display, as a completed change."""
+    if change == "sets the TTL":
+        return "changed the TTL"
     change = change.replace(", withdraws ", " and withdraws ").replace("withdraws ", "withdrew ")
     # A CNAME target's trailing dot would read as the end of a sentence.
-    change = re.sub(r"\.(?=[, ]|$)", "", change.replace("adds ", "added "))
-    return f"{rrset}: {change}; {reason}"
+    return re.sub(r"\.(?=[, ]|$)", "", change.replace("adds ", "added "))
 
 
 def change_in_event(message: str) -> tuple[str, ...]:

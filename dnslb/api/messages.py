@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 Vote = Literal["up", "down", "unknown"]
+ServerState = Literal["down", "partly-down", "unstable", "unknown", "drained", "up"]
 LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
 
 
@@ -364,6 +365,8 @@ class EndpointOverride(TypedDict):
     """The Kubernetes node whose cordon drains the endpoint; absent for an operator's override."""
     subject: NotRequired[str]
     """The id of the endpoint that the override was set for; present if that check is gone."""
+    created_at: NotRequired[str]
+    """When the operator set it; absent for a cordon."""
 
 
 class AgentVote(TypedDict):
@@ -423,6 +426,35 @@ class Endpoint(TypedDict):
     """
 
 
+class Server(TypedDict):
+    """An address or a CNAME target, summed up across the names that use it."""
+
+    address: str
+    hosts: list[str]
+    """The configured host names that resolve to the address."""
+    sites: list[str]
+    state: ServerState
+    since: str | None
+    names: int
+    published_names: int
+    """The number of its names that have it in DNS, not counting ``unread_names``."""
+    unread_names: int
+    overrides: list[str]
+    """The kinds of the overrides that apply to any of its endpoints."""
+    cause: str
+
+
+class ProbeResult(TypedDict):
+    """The result of a health check that was repeated on request."""
+
+    lb: str
+    """A load balancer that has this check."""
+    check: str
+    passed: bool | None
+    """Null if a problem on the daemon's host prevented the check."""
+    message: str
+
+
 class Change(TypedDict):
     """A planned or completed change to one RRset."""
 
@@ -453,6 +485,10 @@ class Change(TypedDict):
     """
     serial_only: NotRequired[bool]
     """Present and true if the record is rewritten unchanged to increment the zone's serial."""
+    hold: NotRequired[str]
+    """Why the change is held, as in the alert kinds ``held-*``, such as "withdrawal"."""
+    rejected: NotRequired[bool]
+    """Present and true if an operator has rejected the held change."""
 
 
 class Availability(TypedDict):
@@ -475,6 +511,51 @@ class Availability(TypedDict):
     """Median time from the health state "down" until the provider accepted the DNS change."""
     covers_since: str | None
     """The earliest time at which the health state of the endpoint or load balancer was known."""
+
+
+class ServerAvailability(TypedDict):
+    """The availability of a server over a period, across the names that used it."""
+
+    address: str
+    names: int
+    available: float | None
+    """The fraction of time that it was not down, ignoring maintenance and unknown health."""
+    up_seconds: float
+    partly_down_seconds: float
+    down_seconds: float
+    maintenance_seconds: float
+    """The time for which it was drained in all its names, whatever its health."""
+    unknown_seconds: float
+    outages: int
+    longest_outage_seconds: float
+    timeline: str
+    """Its worst state in each equal slice of the time from ``timeline_from`` until now.
+
+    The letters are d (down), p (partly down), m (maintenance), u (up) and ? (unknown).
+    """
+    timeline_from: str
+
+
+class IncidentRecord(TypedDict):
+    """An open or past incident."""
+
+    id: str
+    state: Literal["open", "resolved", "unknown"]
+    """It is "unknown" if this instance does not have it open, but no journal has its end."""
+    severity: str
+    title: str
+    cause: str
+    since: str
+    ended_at: str | None
+    """Since when all its alerts have been gone."""
+    affected_clients: bool | None
+    """Null if an older release opened it without recording that."""
+
+
+class IncidentTimeline(IncidentRecord):
+    """An incident, with the events from shortly before it began until it resolved."""
+
+    events: list[dict[str, object]]
 
 
 class StandingOrder(TypedDict):
@@ -689,6 +770,7 @@ WATCH_ROW = (
     "history",
     "settles_at",
     "omission",
+    "host",
 )
 """The field names of a `WatchRow`, in order.
 

@@ -73,3 +73,8 @@ def describe_obsolete_ids(ids: Sequence[str]) -> str:
         f"no held change has the {noun} {', '.join(ids)}; {pronoun} may have been applied or "
         "replaced already, so run dnslbctl changes for the current ids"
     )
+
+
+def in_more_names(count: int) -> str:
+    """Return the end of the message of an event that has the field ``more_names``."""
+    return f", in {plural(count, 'more name')}"

@@ -10,6 +10,9 @@ from __future__ import annotations
 API_VERSION = "v1"
 PREFIX = f"/{API_VERSION}"
 
+UNKNOWN_PATH_PREFIX = "unknown path "
+"""How every release begins the error for a route that it does not have."""
+
 VERSION_HEADER = "Dnslb-Version"
 """Header with the daemon's program version. A response without it does not come from dnslb."""
 

@@ -25,20 +25,26 @@ from dnslb.api.version import (
     PREFIX,
     STALE_HEADER,
     TIME_HEADER,
+    UNKNOWN_PATH_PREFIX,
     VERSION_HEADER,
 )
 from dnslb.control import serializers
 from dnslb.control.access_policy import AccessDenied, AccessPolicy
 from dnslb.control.command_intake import run_command
 from dnslb.control.command_preview import build_preview, reject_malformed
+from dnslb.control.history.events import EventFilter, event_filter, query_log, selected_addresses
+from dnslb.control.history.incidents import IncidentQueries
 from dnslb.control.history.load_recent_changes import append_older_changes, load_recent_changes
-from dnslb.control.history.queries import HistoryQueries, HistoryResult
+from dnslb.control.history.queries import HistoryQueries
+from dnslb.control.history.server_availability import server_availability
+from dnslb.control.probe import RunCheck, probe_endpoints
 from dnslb.control.request_parsing import (
     parse_cluster_command,
     parse_command,
     parse_count_parameter,
     parse_flag_parameter,
     parse_preview_request,
+    parse_probe_request,
 )
 from dnslb.control.serializers import (
     BuiltInAgent,
@@ -52,9 +58,10 @@ from dnslb.control.serializers import (
     to_json,
 )
 from dnslb.control.served_records import served_dns_message
+from dnslb.control.servers import parse_server_query, server_chunks
 from dnslb.control.steered_names import steered_why_message
 from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreamer, with_leader_data
-from dnslb.control.why import absence_reason, parse_past_time, why_message_at
+from dnslb.control.why import absence_reason, parse_past_time, parse_period, why_message_at
 from dnslb.errors import (
     CommandRefused,
     DnslbError,
@@ -108,6 +115,7 @@ class ControlHandlers:
         reload_config: ReloadCallback | None = None,
         history: HistoryQueries | None = None,
         take_snapshot: Callable[[], Awaitable[Backup]] | None = None,
+        run_check: RunCheck | None = None,
     ) -> None:
         self._operations = operations
         self._cluster = cluster
@@ -121,21 +129,27 @@ class ControlHandlers:
         self._reload_config = reload_config
         self._history_queries = history
         self._take_snapshot = take_snapshot
+        self._run_check = run_check
         self._routes = Router(
             {
                 ("GET", f"{PREFIX}/status"): self.get_status,
                 ("GET", f"{PREFIX}/members"): self.get_members,
                 ("GET", f"{PREFIX}/endpoints"): self.get_endpoints,
+                ("GET", f"{PREFIX}/servers"): self.get_servers,
                 ("GET", f"{PREFIX}/changes"): self.get_changes,
                 ("GET", f"{PREFIX}/events"): self.get_events,
                 ("GET", f"{PREFIX}/overrides"): self.get_overrides,
                 ("GET", f"{PREFIX}/why/*"): self.get_explanation,
                 ("GET", f"{PREFIX}/availability"): self.get_availability,
+                ("GET", f"{PREFIX}/availability/servers"): self.get_server_availability,
+                ("GET", f"{PREFIX}/incidents"): self.get_incidents,
+                ("GET", f"{PREFIX}/incidents/*"): self.get_incident_timeline,
                 ("GET", f"{PREFIX}/snapshot"): self.get_snapshot,
                 ("GET", f"{PREFIX}/watch"): self.watch,
                 ("GET", f"{PREFIX}/stamp"): self.get_command_stamp,
                 ("POST", f"{PREFIX}/preview"): self.preview_commands,
                 ("POST", f"{PREFIX}/commands"): self.post_command,
+                ("POST", f"{PREFIX}/probe"): self.probe,
                 ("POST", f"{PREFIX}/raft"): self.post_raft_command,
                 ("POST", f"{PREFIX}/reload"): self.reload_config,
             }
@@ -161,7 +175,7 @@ class ControlHandlers:
         except HttpError as error:
             message = str(error)
             if error.status == 404:
-                message = f"unknown path {request.path[:80]}; API paths start with {PREFIX}"
+                message = f"{UNKNOWN_PATH_PREFIX}{request.path[:80]}; API paths start with {PREFIX}"
             return self._error(error.status, message, headers=error.headers)
 
     async def backfill_changes(self) -> None:
@@ -201,6 +215,12 @@ class ControlHandlers:
             status, now, self._built_in_agent, lb=lb, selector=selector, with_services=services
         )
         return self._stream(chunks)
+
+    async def get_servers(self, request: ServerRequest) -> Response:
+        status = self._operations.status.value
+        lb_names = _selected_names(request.parameters.get("lb"), status)
+        query = parse_server_query(request.parameters, lb_names, status)
+        return self._stream(server_chunks(status, query))
 
     async def get_changes(self, request: ServerRequest) -> Response:
         parameters = request.parameters
@@ -295,6 +315,45 @@ class ControlHandlers:
                 )
         return _with_gap_warning(self._stream(json_list_chunks(rows)), gap_warning)
 
+    async def get_server_availability(self, request: ServerRequest) -> Response:
+        parameters = request.parameters
+        now = self._clock.now()
+        status = self._operations.status.value
+        since_wall = parse_past_time(parameters.get("since", "7d"), now)
+        records, gap_warning = await self._history.query_health(since_wall, now.wall)
+        subject = parameters.get("called") or parameters.get("lb")
+        addresses = None
+        if parameters.get("called"):
+            addresses = await trio.to_thread.run_sync(
+                selected_addresses, parameters["called"], status
+            )
+        elif subject:
+            names = status.matching_names(_parse_lb_name(subject), {r.lb for r in records})
+            addresses = {record.address for record in records if record.lb in names}
+        rows = await trio.to_thread.run_sync(server_availability, records, now.wall, addresses)
+        if subject and not rows:
+            raise ObjectNotFound(f"the journal has no data for {subject[:255]} in that period")
+        return _with_gap_warning(self._stream(json_list_chunks(rows)), gap_warning)
+
+    async def get_incidents(self, request: ServerRequest) -> Response:
+        since_wall = parse_past_time(request.parameters.get("since", "7d"), self._clock.now())
+        incidents, gap_warning = await self._incidents.list_since(since_wall)
+        chunks = json_list_chunks(incident.record for incident in incidents)
+        return _with_gap_warning(self._stream(chunks), gap_warning)
+
+    async def get_incident_timeline(self, request: ServerRequest) -> Response:
+        if len(request.segments) != 3:
+            raise Malformed(f"invalid path: expected {PREFIX}/incidents/ID")
+        since_text = request.parameters.get("since")
+        since_wall = None if since_text is None else parse_past_time(since_text, self._clock.now())
+        timeline, gap_warning = await self._incidents.timeline(request.segments[2], since_wall)
+        return _with_gap_warning(self._json(timeline), gap_warning)
+
+    @property
+    def _incidents(self) -> IncidentQueries:
+        open_incidents = self._operations.status.value.incidents
+        return IncidentQueries(self._history_queries, self._operations.log.value, open_incidents)
+
     async def get_snapshot(self, request: ServerRequest) -> Response:
         """Return a backup of the state.
 
@@ -368,30 +427,43 @@ class ControlHandlers:
         after_seq = parse_count_parameter(parameters, "after")
         should_follow = parse_flag_parameter(parameters, "follow")
         tail = parse_count_parameter(parameters, "last") if "last" in parameters else None
+        if should_follow and "until" in parameters:
+            raise Malformed("until and follow cannot be combined")
+        matches = None
+        if "about" in parameters:
+            status = self._operations.status.value
+            matches = await trio.to_thread.run_sync(event_filter, parameters["about"], status)
         log = self._operations.log
         entries = log.value
         revision = log.revision
-        result: HistoryResult[list[LogEntry]] = HistoryResult([])
-        if "since" in parameters:
-            since_wall = parse_past_time(parameters["since"], self._clock.now())
-            if self._history_queries is None:
-                gap_warning = (
-                    "the journal (event history on disk) is disabled on this instance, so "
-                    "only recent events are available"
-                )
-                recent_entries = [entry for entry in entries if entry.at_wall >= since_wall]
-                result = HistoryResult(recent_entries, gap_warning)
-            else:
-                result = await self._history_queries.query_events(since_wall, entries)
+        backlog: list[LogEntry] = []
+        gap_warning = ""
+        if "since" in parameters or "until" in parameters:
+            period = parse_period(parameters, self._clock.now())
+            backlog, gap_warning = await query_log(self._history_queries, entries, *period)
+            if matches is not None:
+                backlog = await trio.to_thread.run_sync(list[LogEntry], filter(matches, backlog))
+            if tail is not None:
+                del backlog[: max(0, len(backlog) - tail)]
             after_seq = revision
         elif tail is not None:
-            after_seq = max(after_seq, revision - tail)
-        backlog = result.value if tail is None else result.value[max(0, len(result.value) - tail) :]
-        body = self._stream_event_lines(after_seq, should_follow, request.stop_event, backlog)
-        return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), result.missing)
+            numbered = enumerate(entries, revision - len(entries) + 1)
+            seqs = [seq for seq, entry in numbered if matches is None or matches(entry)]
+            after_seq = max([after_seq, *seqs[: max(0, len(seqs) - tail)]])
+        if "until" in parameters:
+            body = _with_checkpoints(_event_chunks(backlog, after_seq + 1 - len(backlog)))
+        else:
+            stop_event = request.stop_event
+            body = self._stream_event_lines(after_seq, should_follow, stop_event, backlog, matches)
+        return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), gap_warning)
 
     async def _stream_event_lines(
-        self, after_seq: int, follow: bool, stop_event: trio.Event, backlog: Sequence[LogEntry] = ()
+        self,
+        after_seq: int,
+        follow: bool,
+        stop_event: trio.Event,
+        backlog: Sequence[LogEntry],
+        matches: EventFilter | None,
     ) -> AsyncIterator[bytes]:
         """Yield one JSON line for each event whose sequence number is greater than ``after_seq``.
 
@@ -412,7 +484,7 @@ class ControlHandlers:
             revision = log.revision
             first_seq = revision - len(entries) + 1
             start_index = max(after_seq + 1 - first_seq, 0)
-            for chunk in _event_chunks(entries[start_index:], first_seq + start_index):
+            for chunk in _event_chunks(entries[start_index:], first_seq + start_index, matches):
                 yield chunk
             after_seq = revision
             if is_last_round:
@@ -479,6 +551,18 @@ class ControlHandlers:
         fields = {} if reply.clean is None else {"clean": reply.clean}
         body = {"ok": reply.ok, "sentences": list(reply.sentences), **fields}
         return self._json(body, 200 if reply.ok else 409)
+
+    async def probe(self, request: ServerRequest) -> Response:
+        """Repeat an endpoint's checks from this instance."""
+        subject, lb = parse_probe_request(request.body)
+        if self._run_check is None:
+            return self._error(409, "this instance cannot run health checks")
+        status = self._operations.status.value
+        lb_names = _selected_names(lb, status)
+        try:
+            return self._json(await probe_endpoints(status, subject, lb_names, self._run_check))
+        except CommandRefused as refusal:
+            return self._refusal_response(refusal)
 
     async def post_raft_command(self, request: ServerRequest) -> Response:
         command = parse_cluster_command(request.body, await self._resolve_client_name(request.peer))
@@ -582,10 +666,26 @@ class ControlHandlers:
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
 
 
-def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes]:
+def _event_chunks(
+    entries: Sequence[LogEntry], first_seq: int, matches: EventFilter | None = None
+) -> Iterator[bytes]:
     for offset in range(0, len(entries), 200):
-        seq_entries = enumerate(entries[offset : offset + 200], first_seq + offset)
-        yield b"".join(to_json(serializers.event_message(seq, e)) + b"\n" for seq, e in seq_entries)
+        lines = (
+            to_json(serializers.event_message(seq, entry))
+            for seq, entry in enumerate(entries[offset : offset + 200], first_seq + offset)
+            if matches is None or matches(entry)
+        )
+        yield b"\n".join(lines) + b"\n"  # Without a match, this is a heartbeat.
+
+
+def _selected_names(text: str | None, status: Status) -> list[str] | None:
+    """Return the load balancers that a request's ``lb`` selects, or None if it has none."""
+    if text is None:
+        return None
+    name = _parse_lb_name(text)
+    if not (names := status.matching_names(name, status.loadbalancers)):
+        raise _unknown_name_error(name, status)
+    return names
 
 
 def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:

@@ -142,6 +142,16 @@ def parse_cluster_command(body: bytes, issuer: str) -> ClusterCommand:
     return ClusterCommand(name, _texts(fields, "arguments", limit), issuer, _bool(fields, "async"))
 
 
+def parse_probe_request(body: bytes) -> tuple[str, str | None]:
+    """Return the endpoint and the load balancer to probe. Raises `Malformed` if invalid."""
+    fields = _decode_object(body)
+    if unknown_keys := fields.keys() - {"endpoint", "lb"}:
+        raise Malformed(f"unknown key {min(unknown_keys)[:40]!r}; valid keys: endpoint, lb")
+    if not (endpoint := _parse_text_field(fields, "endpoint")):
+        raise Malformed("endpoint: expected an address or the URL of a check")
+    return endpoint, _parse_text_field(fields, "lb") or None
+
+
 def parse_flag_parameter(parameters: Mapping[str, str], name: str) -> bool:
     """Parse a query parameter that is 0, 1 or absent. Raises `Malformed` for any other value."""
     value = parameters.get(name, "0")

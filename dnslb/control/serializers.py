@@ -277,6 +277,11 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
     return message
 
 
+def host_name(view: EndpointView) -> str | None:
+    """Return the configured host name that resolved to the endpoint's address, if any."""
+    return view.host_names[0].removesuffix(".") if view.host_names else None
+
+
 def add_service_field(message: messages.Endpoint, view: EndpointView) -> None:
     """Name the service that the endpoint's check speaks, which its ``tcp://`` URL omits."""
     if service := view.endpoint.monitor.service:
@@ -295,6 +300,8 @@ def override_message(override: Override | None) -> messages.EndpointOverride | N
     }
     if isinstance(override, Cordon):
         message["node"] = override.node
+    else:
+        message["created_at"] = to_time(override.created_wall)
     if override.has_lost_check:
         message["subject"] = override.endpoint
     return message
@@ -340,6 +347,10 @@ def change_message(change: ChangeView) -> messages.Change:
     }
     if change.is_serial_increment:
         message["serial_only"] = True
+    if change.state == "held" and change.hold:
+        message["hold"] = change.hold
+    if change.state == "held" and change.dropped:
+        message["rejected"] = True
     return message
 
 
@@ -663,6 +674,7 @@ def watch_row(view: EndpointView, vote_lookup: VoteLookup) -> messages.WatchRow:
         *vote_lookup.recent_results.levels(vote_lookup.index_of(view)).run,
         time_or_none(view.settles_wall),
         view.omission_reason,
+        host_name(view),
     ]
 
 

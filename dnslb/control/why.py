@@ -6,7 +6,9 @@ that is no longer retained is reported as unknown.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+import re
+from collections.abc import Iterator, Mapping
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
@@ -34,6 +36,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
 
+_TIME_OF_DAY = re.compile(r"(\d\d:[\d:.]+)(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?", re.ASCII)
 _SECONDS_BY_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 LISTED_CHANGES_MAX = 20
 _CLOCK_SKEW_S_MAX = 10.0
@@ -183,8 +186,9 @@ def why_message_at(
 def parse_past_time(text: str, now: Now) -> float:
     """Parse a past time and return it as a Unix timestamp.
 
-    Accepts RFC 3339, a UTC time of day such as ``03:12`` (its most recent occurrence), or an age
-    such as ``15m``. Raises `Malformed` for anything else, and for a time in the future.
+    Accepts RFC 3339, the most recent occurrence of a time of day such as ``03:12`` (UTC) or
+    ``03:12+01:00``, or an age such as ``15m``. Raises `Malformed` for anything else, and for a time
+    in the future.
     """
     at_wall = _parse_time(text, now)
     if at_wall > now.wall + _CLOCK_SKEW_S_MAX:
@@ -192,16 +196,29 @@ def parse_past_time(text: str, now: Now) -> float:
     return at_wall
 
 
+def parse_period(parameters: Mapping[str, str], now: Now) -> tuple[float, float]:
+    """Return the parameters ``since`` and ``until``. By default, ``since`` is a day earlier."""
+    until_wall = _parse_time(parameters["until"], now) if "until" in parameters else math.inf
+    if "since" not in parameters:
+        return min(until_wall, now.wall) - 86400, until_wall
+    since_wall = parse_past_time(parameters["since"], now)
+    if until_wall < since_wall:
+        raise Malformed(f"until ({to_time(until_wall)}) is before since ({to_time(since_wall)})")
+    return since_wall, until_wall
+
+
 def _parse_time(text: str, now: Now) -> float:
     try:
         if text[-1:] in _SECONDS_BY_UNIT and text[:-1].isascii() and text[:-1].isdecimal():
             return now.wall - int(text[:-1][:9]) * _SECONDS_BY_UNIT[text[-1]]
-        if len(text) <= 12 and text[2:3] == ":":
-            time_wall = now.wall - now.wall % 86400 + to_second_of_day(text.removesuffix("Z"))
-            return time_wall if time_wall <= now.wall else time_wall - 86400
+        if match := _TIME_OF_DAY.fullmatch(text):
+            clock, sign, hours, minutes = match.groups("0")
+            offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
+            second = to_second_of_day(clock) - offset_s
+            return (now.wall - second) // 86400 * 86400 + second
         return from_time(text)
     except ValueError:
-        examples = "2026-01-31T03:12:00Z, 03:12 (UTC), 15m (ago)"
+        examples = "2026-01-31T03:12:00Z, 03:12 (UTC), 03:12+01:00, 15m (ago)"
         raise Malformed(f"invalid time {text[:40]!r}; examples: {examples}") from None
 
 

@@ -4,7 +4,7 @@ members.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 
 import trio
@@ -208,6 +208,16 @@ class HealthSourceManager:
         else 0.
         """
         return 0 if self._prober is None else self._prober.status(monitor)
+
+    async def run_check(
+        self, monitor: Monitor, names: Collection[str]
+    ) -> tuple[bool | None, object]:
+        """Run one check for an operator, even if this instance is not an agent."""
+        if self._prober is not None:
+            return await self._prober.run_check(monitor, names)
+        from dnslb.sources.prober.one_off_check import run_single_check  # noqa: PLC0415 - lazy
+
+        return await run_single_check(monitor, names)
 
     def _start_or_stop_prober(self) -> None:
         """Start or stop the built-in prober as this instance joins or leaves the set of agents."""

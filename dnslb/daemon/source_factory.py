@@ -55,6 +55,10 @@ class LocalSource(ReportSource, Protocol):
 
     def status(self, monitor: Monitor) -> int: ...
 
+    async def run_check(
+        self, monitor: Monitor, names: Collection[str]
+    ) -> tuple[bool | None, object]: ...
+
 
 class OpenableSource(ReportSource, Protocol):
     """A health source with files or sockets that must be opened before anything else starts."""

@@ -53,7 +53,9 @@ class DecisionFilter:
                 self._lines_by_key.pop(("lb", name), None)
                 self._endpoints_by_lb.pop(name, None)
             case DnsChangeLine(change=change):
-                stripped_change = replace(change, reason="", error=_blank_out(change.error))
+                # Older releases do not record the kind of a hold, which the id determines anyway.
+                error = _blank_out(change.error)
+                stripped_change = replace(change, reason="", error=error, hold="")
                 return self._line_if_changed("change", change.id, DnsChangeLine(stripped_change))
             case AgentsLine(agents=agents):
                 stripped_agents = [agent._replace(sentence="") for agent in agents]

@@ -52,6 +52,7 @@ class EndpointRow(NamedTuple):
     history: str = "?"
     settles_at: str | None = None
     omission: str = ""
+    host: str | None = None
 
     @property
     def id(self) -> str:

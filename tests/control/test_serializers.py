@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.api.codec import decode
+from dnslb.api.codec import decode, to_time
 from dnslb.control import serializers
 from dnslb.control.serializers import VoteLookup, endpoint_chunks, json_list_chunks, to_json
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -159,6 +159,7 @@ def test_endpoints_match_api_schema() -> None:
         "by": "kim",
         "expires_at": "2026-01-01T00:01:00Z",
         "site": None,
+        "created_at": to_time(override.created_wall),
     }
 
 

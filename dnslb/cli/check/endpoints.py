@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -40,6 +39,7 @@ from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
+from dnslb.sources.prober.one_off_check import OneOffCheckServices
 from dnslb.sources.prober.request_pacer import WAIT_S_MAX, RequestPacer
 from dnslb.sources.prober.result import CheckResult
 
@@ -114,39 +114,6 @@ def _is_network_check(monitor: Monitor) -> bool:
     return check_type_of(monitor).runner_kind not in ("command", "constant")
 
 
-class _OneOffCheckServices:
-    """The `CheckServices` for one-off HTTP checks, which keep no connection open."""
-
-    def __init__(self, searcher: RegexSearcher, monitor: Monitor) -> None:
-        self._searcher = searcher
-        self._monitor = monitor
-        self.pacer = RequestPacer()
-
-    async def pace(self) -> None:
-        await trio.sleep(self.pacer.reserve_slot(self._monitor, mono_s()))
-
-    def begin(self, port: int) -> bool:
-        return False
-
-    def connected(self) -> None:
-        pass
-
-    def keep(self, sock: socket.socket) -> None:
-        sock.close()
-
-    def dismiss(self, sock: socket.socket) -> None:
-        sock.close()
-
-    async def wait_for_server(self, port: int) -> None:
-        pass
-
-    async def wait_turn(self) -> None:
-        pass
-
-    async def search(self, expression: str, body: bytes) -> bool | None:
-        return await self._searcher.search(expression, body)
-
-
 async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
     jobs = list(_build_check_jobs(loadbalancers))
@@ -160,7 +127,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     pacer = RequestPacer()
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def run_check(name: str, monitor: Monitor, connections: _OneOffCheckServices) -> None:
+    async def run_check(name: str, monitor: Monitor, connections: OneOffCheckServices) -> None:
         # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
         # no names, because they only matter for redirects, which it never follows.
         names = () if is_options_check(monitor) else monitors.names_of(monitors.index_of[monitor])
@@ -187,7 +154,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor, name in lb_names.items():
-                        connections = _OneOffCheckServices(searcher, monitor)
+                        connections = OneOffCheckServices(searcher, monitor)
                         nursery.start_soon(run_check, name, monitor, connections)
             finally:
                 searcher.close()

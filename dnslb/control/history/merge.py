@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from dnslb.alerts.incident_events import INCIDENT_EVENT
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
@@ -15,6 +16,7 @@ from dnslb.model.views.status import LogEntry
 CLOCK_SKEW_S_MAX = 1.0
 _DUPLICATED_KINDS = frozenset({"agent", "elsewhere", "election", "verdict"})
 """Event kinds that every member logs, and that must therefore be deduplicated."""
+_INCIDENT_STATE_FIELDS = ("incident", "since", "severity", "affected_clients")
 _WRITE_S_MAX = 10.0
 
 
@@ -137,7 +139,21 @@ def merged_events(local: MemberEvents, peer_events: Mapping[str, MemberEvents]) 
         )
         prior_members.append(member)
     entries.sort(key=lambda entry: entry.at_wall)
-    return [*_drop_inferred_duplicates(entries)]
+    return [*_drop_repeated_incidents(_drop_inferred_duplicates(entries))]
+
+
+def _drop_repeated_incidents(events: Iterable[LogEntry]) -> Iterator[LogEntry]:
+    """Yield the events, without the copies of an incident's event from other members and runs."""
+    seen_keys: set[tuple[str, ...]] = set()
+    for entry in events:
+        if entry.kind == INCIDENT_EVENT:
+            key = tuple(str(entry.fields.get(name)) for name in _INCIDENT_STATE_FIELDS)
+            is_resolution = entry.fields.get("phase") == "resolved"
+            key += (str(entry.fields.get("ended_at")),) if is_resolution else ()
+            if key in seen_keys:
+                continue
+            seen_keys.add(key)
+        yield entry
 
 
 def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:

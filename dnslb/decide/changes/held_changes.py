@@ -84,6 +84,7 @@ def _build_held_change(
         cause=_CAUSE_BY_KIND.get(kind, "health"),
         state="held",
         created_wall=since_wall,
+        hold=kind,
     )
     return HeldChange(kind, change, frozenset(addresses))
 

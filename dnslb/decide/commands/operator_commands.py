@@ -264,6 +264,8 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
     rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
     description = join_limited([_describe_held_change(h) for h in held_changes])
     message = f"rejected {description}; DNS is unchanged"
+    if kept := {a for h in held_changes if h.kind == "withdrawal" for a in h.addresses}:
+        message += f", so clients will keep getting {join_limited(sorted(kept))}"
     ids = tuple(h.id for h in held_changes)
     return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids)
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 
-from dnslb.api.text import endpoint_name, plural
+from dnslb.api.text import endpoint_name, in_more_names, plural
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.failure_clocks import failing_since
 from dnslb.decide.health.votes import AgentState, VoteTally
@@ -61,7 +62,12 @@ class BalancerPresenter:
         self._health_changes = []
         for name, text in changes[:_HEALTH_CHANGES_LOGGED_MAX]:
             self._log.log("verdict", text, now, lb=name)
-        if (omitted_count := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
+        omitted = Counter(text for _, text in changes[_HEALTH_CHANGES_LOGGED_MAX:])
+        for text, count in omitted.most_common(_HEALTH_CHANGES_LOGGED_MAX):
+            if count > 1:  # Name a server that many names share, however many changes there are.
+                self._log.log("verdict", text + in_more_names(count), now, more_names=count)
+                del omitted[text]
+        if omitted_count := omitted.total():
             self._log.log("verdict", f"{plural(omitted_count, 'more endpoint')} changed state", now)
         if has_healthy_changed:
             self._log.increment("living_changes")

@@ -155,6 +155,9 @@ class OpenIncident(NamedTuple):
     since_wall: float
     ended_wall: float | None
     """Since when all its alerts are known to be gone, if they are."""
+    summary: str = ""
+    affects_clients: bool | None = None
+    """Whether it has affected clients at any time; None if that is not known."""
 
 
 class LogEntry(NamedTuple):
@@ -483,6 +486,8 @@ class ChangeView:
     """
     proxied: bool = False
     """Whether the change was applied to a name behind the provider's proxy."""
+    hold: str = ""
+    """The `HeldChangeKind` of a held change."""
 
     @property
     def failover_s(self) -> float | None:

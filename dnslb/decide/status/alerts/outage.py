@@ -102,12 +102,23 @@ def _add_count(counts: dict[str, int], key: str, delta: int) -> None:
         del counts[key]
 
 
+class FailureTotals(NamedTuple):
+    """The servers and endpoints of all load balancers, and those that are in any outage."""
+
+    servers: int
+    failed_servers: int
+    endpoints: int
+    failed_endpoints: int
+
+
 @dataclass(slots=True)
 class HeldWithdrawals:
     """The withdrawals of one outage that the withdrawal limit holds."""
 
     ids: list[str] = field(default_factory=list)
     """The ids of the changes that await approval."""
+    addresses: set[str] = field(default_factory=set)
+    """The addresses that those changes withdraw."""
     n_changes: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of changes that await approval."""
     held_by_lb: Counter[str] = field(default_factory=Counter)

@@ -17,6 +17,7 @@ from dnslb.decide.status.alerts.outage import (
     OUTAGE_GAP_S,
     AddressStatus,
     DnsStatus,
+    FailureTotals,
     HeldWithdrawals,
     Outage,
 )
@@ -66,6 +67,9 @@ class OutageGrouper:
         self._failures_by_name: dict[str, dict[str, _FailedAddress]] = {}
         self._views_by_name: dict[str, LoadBalancerView] = {}
         self._endpoint_count = 0
+        self._counted_settings: Settings | None = None
+        self._server_count = 0
+        """The number of distinct addresses in ``_counted_settings``."""
         self._outages: list[Outage] = []
         """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
@@ -175,6 +179,10 @@ class OutageGrouper:
         A name, a site or a held change belongs to the newest outage that affects it. So does an
         earlier outage that a later one's alert fully describes.
         """
+        if not self._outages:
+            self._counted_settings = None
+            return []
+        totals = self._count_failures(settings)
         held_by_outage = self._held_by_outage(held_changes)
         outages = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
         # An outage with held withdrawals stays apart, because its alert has the approve command.
@@ -187,7 +195,7 @@ class OutageGrouper:
                 self._reported_outage(outage),
                 held,
                 self._views_by_name,
-                self._endpoint_count,
+                totals,
                 settings=settings,
                 get_blocker=get_blocker,
             )
@@ -198,6 +206,17 @@ class OutageGrouper:
             facts = facts._replace(affected_names=tuple(outage.by_lb), covers=covers)
             alerts.append(alert._replace(facts=facts))
         return alerts
+
+    def _count_failures(self, settings: Settings) -> FailureTotals:
+        if settings is not self._counted_settings:
+            self._counted_settings = settings
+            self._server_count = len({a for lb in settings.by_name.values() for a in lb.addresses})
+        return FailureTotals(
+            self._server_count,
+            len(set[str]().union(*(outage.addresses for outage in self._outages))),
+            self._endpoint_count,
+            sum(outage.endpoint_count for outage in self._outages),
+        )
 
     def _covering_subject(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
@@ -248,6 +267,7 @@ class OutageGrouper:
                     continue
                 if not withdrawals.ids or withdrawals.ids[-1] != change.id:
                     withdrawals.ids.append(change.id)
+                    withdrawals.addresses |= change.addresses
                     withdrawals.n_changes[change.lb] += 1
                 withdrawals.held_by_lb[change.lb] += failure.endpoint_count
         return by_outage

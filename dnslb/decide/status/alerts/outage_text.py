@@ -9,17 +9,21 @@ from dataclasses import dataclass
 from heapq import nsmallest
 
 from dnslb.api import legacy_text
+from dnslb.api.approval_advice import (
+    IDS_PER_COMMAND_MAX,
+    SUGGESTED_ARGUMENTS_MAX,
+    approve_withdrawals_command,
+)
 from dnslb.api.text import is_or_are, join_words, plural
 from dnslb.decide.status.alerts.balancers import published_suffix
-from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, HeldWithdrawals, Outage
+from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, FailureTotals, HeldWithdrawals, Outage
 from dnslb.decide.status.explanations import describe_override
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import Cordon
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NO_FACTS, OUTAGE, AlertFacts, LoadBalancerView, StatusAlert
 
-_APPROVE_IDS_MAX = 100
-"""The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
+_SERVERS_SHOWN_MAX = 3
 _NAMES_SHOWN_MAX = 3
 """The maximum number of load balancers that an outage alert lists or describes one by one."""
 _FLAP_LOOKUP_ENDPOINTS_MAX = 100
@@ -51,14 +55,14 @@ def build_outage_alert(
     outage: Outage,
     withdrawals: HeldWithdrawals,
     views: Mapping[str, LoadBalancerView],
-    endpoint_count: int,
+    totals: FailureTotals,
     *,
     settings: Settings,
     get_blocker: BlockerGetter,
 ) -> StatusAlert:
-    """Build an outage's alert, key facts first because narrow terminals truncate it.
+    """Build an outage's alert, starting with the servers because narrow terminals truncate it.
 
-    ``views`` and ``endpoint_count`` cover all load balancers.
+    ``views`` and ``totals`` cover all load balancers.
     """
     text = _OutageFormatter(outage, views, withdrawals, get_blocker)
     worst_names = outage.down_lbs or withdrawals.held_by_lb
@@ -71,7 +75,9 @@ def build_outage_alert(
         message = text.describe_few_names()
         lb_names += sorted(outage.by_lb)
     else:
-        message = text.describe_many_names(endpoint_count)
+        message = text.describe_many_names(totals)
+    if not text.starts_with_server:
+        message = f"{_describe_servers(outage, totals)}. {message}"
     if affected_lbs := [name for name in outage.by_lb if views[name].down_families]:
         families = views[affected_lbs[0]].down_families
         affected_lbs = [name for name in affected_lbs if views[name].down_families == families]
@@ -88,6 +94,20 @@ def build_outage_alert(
         next_step = f"{next_step}; {step}" if withdrawals.ids else f"{step}; otherwise {next_step}"
     facts = facts._replace(names=tuple(dict.fromkeys([*lb_names, *_shown_names(affected_lbs)])))
     return StatusAlert.new("info", OUTAGE, outage.subject, message, next_step, facts)
+
+
+def _describe_servers(outage: Outage, totals: FailureTotals) -> str:
+    """Name an outage's servers. If it affects many names, compare them with all servers."""
+    addresses = outage.addresses
+    labels = [address.removesuffix(".") for address in nsmallest(_SERVERS_SHOWN_MAX, addresses)]
+    if omitted_count := len(addresses) - len(labels):
+        labels.append(plural(omitted_count, "other server"))
+    if len(outage.by_lb) <= _NAMES_SHOWN_MAX or totals.servers == 1:
+        return f"{join_words(labels)} {is_or_are(addresses)} failing"
+    verb = "is" if totals.failed_servers == 1 else "are"
+    joiner = ":" if len(addresses) == totals.failed_servers else ", including"
+    share = f"{totals.failed_servers} of {totals.servers} servers"
+    return f"{share} {verb} failing{joiner} {join_words(labels)}"
 
 
 def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[str, str]:
@@ -111,6 +131,13 @@ class _OutageFormatter:
     views_by_name: Mapping[str, LoadBalancerView]
     holds: HeldWithdrawals
     get_blocker: BlockerGetter
+
+    @property
+    def starts_with_server(self) -> bool:
+        """Whether the description begins with the outage's only server, and needs no preface."""
+        if not _has_single_address(self.outage) or self.outage.down_lbs:
+            return False
+        return len(self.outage.by_lb) == 1 or len(self._names_by_situation()) == 1
 
     def describe_one_name(self, limit_text: str) -> str:
         """Describe the outage of a single load balancer, with the DNS status of every endpoint."""
@@ -140,8 +167,8 @@ class _OutageFormatter:
             return f"{text}; {view.living} of {view.total} endpoints healthy"
         return f"{text}; no other endpoint is known to be healthy"
 
-    def describe_few_names(self) -> str:
-        """Give each load balancer a sentence, which those in the same situation share.
+    def _names_by_situation(self) -> list[list[str]]:
+        """Group the load balancers that one sentence can describe.
 
         Names that are down come first, and then those with a held withdrawal.
         """
@@ -155,8 +182,14 @@ class _OutageFormatter:
             statuses = (*self._count_by_status(name_outage), self._cause(name_outage))
             addresses = None if name_outage.down_lbs else frozenset(name_outage.addresses)
             names_by_status.setdefault((statuses, addresses), []).append(name)
+        return [*names_by_status.values()]
+
+    def describe_few_names(self) -> str:
+        """Give each load balancer a sentence, which those in the same situation share."""
+        outage = self.outage
+        groups = self._names_by_situation()
         sentences: list[str] = []
-        for names in names_by_status.values():
+        for names in groups:
             part = outage.restricted_to(names)
             name_list = _format_names(names)
             prefix = location = ""
@@ -169,20 +202,25 @@ class _OutageFormatter:
                 verb = is_or_are(names)
                 sentences.append(f"{name_list} {verb} degraded ({subject_text} withdrawn)")
                 continue
-            elif len(names_by_status) > 1:
-                prefix = f"{'In' if sentences else 'in'} {name_list}, "
+            elif len(groups) > 1:
+                prefix = f"In {name_list}, "
             else:
                 location = f" in {name_list}"
             sentences.append(prefix + self._failures(part, location=location) + self._status(part))
         return ". ".join(sentences)
 
-    def describe_many_names(self, endpoint_count: int) -> str:
-        """Summarize the outage with totals; ``endpoint_count`` covers all load balancers."""
+    def describe_many_names(self, totals: FailureTotals) -> str:
+        """Summarize the outage with numbers."""
         outage = self.outage
         lbs = self.outage.down_lbs
         if len(lbs) == len(outage.by_lb):
             return f"{_format_names(lbs)} are down: {self._failures(outage)}{self._status(outage)}"
-        text = self._failures(outage, total=endpoint_count) + self._status(outage)
+        text = self._failures(outage, total=totals.endpoints)
+        if outage.endpoint_count < totals.failed_endpoints:
+            # Failures that were noticed at different times belong to different outages.
+            share = f"{totals.failed_endpoints} of {totals.endpoints} endpoints are down"
+            text = f"{share}, of which {outage.endpoint_count} belong to this outage"
+        text += self._status(outage)
         if not lbs and 0 < len(held_counts := self.holds.held_by_lb) < len(outage.by_lb):
             impact_text = f"This affects {len(outage.by_lb)} names"
             return f"{text}. {impact_text}, with withdrawals held in {_format_names(held_counts)}"
@@ -222,9 +260,7 @@ class _OutageFormatter:
         quantity = f"{outage.endpoint_count} of {total}"
         if outage.endpoint_count == total:
             quantity = "both" if total == 2 else f"all {total}"
-        if len(outage.addresses) == 1:
-            location += f" (all at {address.removesuffix('.')})"
-        elif len(outage.by_site) == 1 and (site := next(iter(outage.by_site))):
+        if len(outage.by_site) == 1 and (site := next(iter(outage.by_site))):
             location += f" (all at site {site})"
         verb = "failed" if has_failure_time else "have been down since checks began"
         return f"{quantity} endpoints{location} {verb}"
@@ -352,14 +388,13 @@ def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, Alert
     The advice is to approve the outage's held changes if it has any, and otherwise to investigate.
     """
     if withdrawals.ids:
-        ids = withdrawals.ids[:_APPROVE_IDS_MAX]
-        rest = len(withdrawals.ids) - _APPROVE_IDS_MAX
-        drop_arguments = ids[0] if len(ids) == 1 else "with the same ids"
-        approve_step = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {drop_arguments}")
-        step = f"if the failures are real, run {approve_step}"
-        if rest > 0:
-            phrase = "change also needs" if rest == 1 else "changes also need"
-            step += f"; {rest} more held {phrase} a decision"
+        ids = withdrawals.ids[:IDS_PER_COMMAND_MAX]
+        if len(ids) > SUGGESTED_ARGUMENTS_MAX:
+            command = approve_withdrawals_command(withdrawals.addresses)
+        else:
+            drop_arguments = ids[0] if len(ids) == 1 else "with the same ids"
+            command = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {drop_arguments}")
+        step = f"if the failures are real, run {command}"
         return step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down_lbs)
     names = [*(outage.down_lbs or outage.by_lb)]
     if len(names) == 1:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -65,7 +66,7 @@ def test_outage_alert_states_what_failed_and_the_effect_on_dns(
 ) -> None:
     sim = healthy_sim(make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
     fail_endpoints(sim, *[f"192.0.2.{i}" for i in range(1, down_count + 1)])
-    assert outage_texts(sim) == [message]
+    assert outage_details(sim) == [message]
     assert outage_alerts(sim)[0].next == f"dnslbctl why {WWW}"
     sim.vote_all("up")
     sim.wait(60)
@@ -94,10 +95,19 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
     assert [*initial_severities, outage_alerts(sim)[0].severity] == severities
 
 
+def details(sentence: str) -> str:
+    """Return an outage's text without its list of servers, which test_outage_servers.py checks."""
+    return re.sub(r"^.*? (is|are) failing.*?\. ", "", sentence)
+
+
+def outage_details(sim: ControllerSim) -> list[str]:
+    return [*map(details, outage_texts(sim))]
+
+
 def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
     fail_endpoints(sim, "2001:db8::1", "2001:db8::2")
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert message == (
         "2 of 3 endpoints in www.example.org failed and were withdrawn from DNS; "
         "1 of 3 endpoints healthy; no healthy IPv6 address for www.example.org"
@@ -109,7 +119,7 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
     options = {"when_all_down": "fallback", "fallback": ("203.0.113.9",)}
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2", **options))
     fail_endpoints(sim, "192.0.2.1", "192.0.2.2")
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert message == (
         "www.example.org is down: both endpoints failed and were withdrawn from DNS; "
         "DNS now has 203.0.113.9"
@@ -136,7 +146,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     (outage_alert,) = outage_alerts(sim)
     held_ids = sim.held_ids()
     assert outage_alert.severity == "critical"
-    assert outage_alert.sentence == (
+    assert details(outage_alert.sentence) == (
         "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
         "(withdrawal limit exceeded). This affects 9 names, with withdrawals held in "
         "lb6.example.org, lb7.example.org and lb8.example.org"
@@ -146,7 +156,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert [alert for alert in sim.status.attention if alert.part_of is None] == [outage_alert]
     assert {alert.part_of for alert in sim.status.attention} == {None, outage_alert.subject}
     assert sim.command("approve", *held_ids).ok
-    assert outage_texts(sim) == [
+    assert outage_details(sim) == [
         (
             f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {LISTED_NAMES} "
             "and 6 other names"
@@ -158,27 +168,29 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
 def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert message == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
         f"all 12 endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.0.0: connection refused"
     )
     fail_endpoints(sim, *[f"192.0.3.{j}" for j in range(4)])
-    assert ", lb2.example.org and 1 other name are down: all 16 endpoints " in outage_texts(sim)[0]
+    assert (
+        ", lb2.example.org and 1 other name are down: all 16 endpoints " in outage_details(sim)[0]
+    )
 
 
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert message == (
         f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT_TEXT}. "
         "lb1.example.org is degraded (192.0.1.1 was withdrawn)"
         ". Last check of 192.0.0.0: connection refused"
     )
     fail_endpoints(sim, "192.0.2.1", "192.0.3.1")
-    assert outage_texts(sim) == [
+    assert outage_details(sim) == [
         (
             "lb0.example.org is down, and more names are affected. In total, 7 of 40 endpoints "
             "failed; 4 of them are still in DNS as a last resort. Last check of 192.0.0.0: "
@@ -190,9 +202,9 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
 def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.0.1", "192.0.1.1", "192.0.1.2")
-    assert outage_texts(sim) == [
+    assert outage_details(sim) == [
         (
-            "in lb0.example.org, 192.0.0.1 failed and was withdrawn from DNS. "
+            "In lb0.example.org, 192.0.0.1 failed and was withdrawn from DNS. "
             "In lb1.example.org, 2 of 4 endpoints failed and were withdrawn from DNS"
         )
     ]
@@ -202,8 +214,8 @@ def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None
     www_lb = make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
     sim = healthy_sim(make_balancer(API, "192.0.3.1", "192.0.3.2"), www_lb)
     fail_endpoints(sim, "192.0.3.1", "192.0.2.1", "192.0.2.2", "192.0.2.3")
-    (message,) = outage_texts(sim)
-    assert message.startswith(f"in {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
+    (message,) = outage_details(sim)
+    assert message.startswith(f"In {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
 
 
 def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
@@ -211,9 +223,9 @@ def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
         *(make_balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10))
     )
     fail_endpoints(sim, "192.0.2.1")
-    assert outage_texts(sim) == [
+    assert outage_details(sim) == [
         (
-            "10 of 20 endpoints (all at 192.0.2.1) failed and were withdrawn from DNS. This "
+            "10 of 20 endpoints failed and were withdrawn from DNS. This "
             f"affects {LISTED_NAMES} and 7 other names"
         )
     ]
@@ -227,17 +239,17 @@ def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> Non
         f"192.0.2.1 in {WWW} failed but is still in DNS",
         "; 1 of 2 endpoints healthy",
     )
-    assert outage_texts(sim) == [f"{failure_text}, because DNS updates are paused{health_suffix}"]
+    assert outage_details(sim) == [f"{failure_text}, because DNS updates are paused{health_suffix}"]
     sim.holds_writes = True
     assert sim.command("resume").ok
-    assert outage_texts(sim) == [failure_text + health_suffix]
+    assert outage_details(sim) == [failure_text + health_suffix]
 
 
 def test_pause_is_not_blamed_for_an_address_that_would_stay_anyway() -> None:
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     assert sim.command("pause").ok
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "unknown"})
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert "still in DNS;" in message
 
 
@@ -245,7 +257,7 @@ def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     sim.refuse_writes(Failure("temporary", "connection refused"))
     fail_endpoints(sim, "192.0.2.1")
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert "still in DNS, because dnslb cannot update the zone;" in message
 
 
@@ -253,7 +265,7 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1"), make_balancer(API, "192.0.2.1", "192.0.2.2"))
     fail_endpoints(sim, "192.0.2.1")
     (alert,) = outage_alerts(sim)
-    assert alert.sentence == (
+    assert details(alert.sentence) == (
         f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
@@ -270,12 +282,14 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     sim.wait(OUTAGE_GAP_S + 5)
     fail_endpoints(sim, "192.0.2.1")
     later_alert, earlier_alert = outage_alerts(sim)
-    assert later_alert.sentence == (
+    assert details(later_alert.sentence) == (
         f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert earlier_alert.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
+    assert details(earlier_alert.sentence).startswith(
+        f"192.0.2.2 in {WWW} failed but is still in DNS"
+    )
     assert [alert for alert in sim.status.attention if alert.part_of is None] == [later_alert]
     sim.vote_all({"192.0.2.1": "up"})
     sim.wait(60)
@@ -291,7 +305,7 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     fail_endpoints(sim, "192.0.2.1")
     later_alert, earlier_alert = outage_alerts(sim)
     assert (
-        later_alert.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
+        details(later_alert.sentence) == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.2.1: connection refused"
     )
     assert earlier_alert.part_of is None
@@ -308,7 +322,9 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     sim.vote_all({"192.0.0.1": "up"})
     sim.wait(10)
     (later_alert,) = outage_alerts(sim)
-    assert later_alert.sentence.startswith("4 of 40 endpoints failed and were withdrawn from DNS")
+    assert details(later_alert.sentence).startswith(
+        "4 of 40 endpoints failed and were withdrawn from DNS"
+    )
     assert later_alert[:4] == alert[:4]
 
 
@@ -317,7 +333,7 @@ def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
     for i in range(5):
         fail_endpoints(sim, f"192.0.0.{i}")
         sim.wait(OUTAGE_GAP_S / 2)
-    assert outage_texts(sim)[0].startswith(
+    assert outage_details(sim)[0].startswith(
         "5 of 10 endpoints in lb0.example.org failed within 20 s and"
     )
 
@@ -355,7 +371,7 @@ def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
     sim.wait(60, keep_fresh=False)
     assert outage_alerts(sim) == []
     sim.vote_all({})
-    assert sorted(outage_texts(sim)) == [
+    assert sorted(outage_details(sim)) == [
         "192.0.1.1 in lb1.example.org failed and is not in DNS; 3 of 4 endpoints healthy",
         "192.0.2.1 in lb2.example.org failed and is not in DNS; 3 of 4 endpoints healthy",
     ]
@@ -365,7 +381,7 @@ def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> Non
     sim = ControllerSim(settings(make_balancer(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"))).start()
     sim.vote_all({"192.0.2.1": "up", "192.0.2.2": "down", "192.0.2.3": "down"})
     sim.wait(10)
-    (message,) = outage_texts(sim)
+    (message,) = outage_details(sim)
     assert message == (
         "2 of 3 endpoints in www.example.org have been down since checks began and are not "
         "in DNS; 1 of 3 endpoints healthy"
@@ -387,12 +403,12 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
     sim = healthy_sim(lb_with_sites(WWW), lb_with_sites(API))
     fail_endpoints(sim, "192.0.2.1")
     cause = "Last check of 192.0.2.1: connection refused"
-    assert outage_texts(sim) == [
+    assert outage_details(sim) == [
         f"192.0.2.1 in {API} and {WWW} failed and was withdrawn from DNS. {cause}"
     ]
     fail_endpoints(sim, "192.0.2.2")
     failure_text = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
-    assert outage_texts(sim) == [f"{failure_text} and were withdrawn from DNS. {cause}"]
+    assert outage_details(sim) == [f"{failure_text} and were withdrawn from DNS. {cause}"]
     assert {alert.kind for alert in sim.status.attention if alert.part_of} == {
         "degraded",
         "site-down",

@@ -1,0 +1,52 @@
+"""Turns the changes of the open incidents into log events, for the journal. No I/O.
+
+Every member logs the incidents that it knows of, so that their history outlives any one member.
+Each event describes its incident completely, because a reader may not have the earlier ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from dnslb.api.codec import to_time
+from dnslb.model.views.status import SEVERITIES, OpenIncident
+
+INCIDENT_EVENT = "incident"
+
+
+def incident_fields(incident: OpenIncident) -> dict[str, object]:
+    return {
+        "incident": incident.id,
+        "severity": incident.severity,
+        "title": incident.title,
+        "cause": incident.summary,
+        "since": to_time(incident.since_wall),
+        "ended_at": None if incident.ended_wall is None else to_time(incident.ended_wall),
+        "affected_clients": incident.affects_clients,
+    }
+
+
+class IncidentEventLogger:
+    """Logs when an incident opens, worsens and resolves. A restart repeats the open ones."""
+
+    def __init__(self, record_event: Callable[..., None]) -> None:
+        self._record_event = record_event
+        self._incidents: dict[str, OpenIncident] = {}
+
+    def observe(self, incidents: Iterable[OpenIncident]) -> None:
+        previous = self._incidents
+        self._incidents = {incident.id: incident for incident in incidents}
+        for incident in self._incidents.values():
+            old = previous.pop(incident.id, None)
+            if old is None:
+                self._log("opened", incident, incident.summary)
+            elif SEVERITIES.index(incident.severity) < SEVERITIES.index(old.severity):
+                self._log("worsened", incident, incident.summary)
+            elif incident.affects_clients and not old.affects_clients:
+                self._log("worsened", incident, "it now affects clients")
+        for incident in previous.values():
+            self._log("resolved", incident, incident.title)
+
+    def _log(self, phase: str, incident: OpenIncident, detail: str) -> None:
+        message = f"{incident.id} {phase} ({incident.severity}): {detail}"
+        self._record_event(INCIDENT_EVENT, message, phase=phase, **incident_fields(incident))

@@ -1,0 +1,134 @@
+"""Sums up a server across the names that use it, for the control API and the console. No I/O.
+
+A server is an address or a CNAME target.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from dnslb.api.codec import from_time
+from dnslb.api.text import plural
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+STATES = ("down", "partly-down", "unstable", "unknown", "drained", "up")
+"""The states of a server, worst first."""
+
+
+class ServerUse(NamedTuple):
+    """One endpoint of a server, with the fields of `messages.Endpoint` that determine its state."""
+
+    lb: str
+    state: messages.Vote
+    counts_as: str
+    published: bool | None
+    """None if the name's records have not been read."""
+    since: str
+    is_settled: bool
+    """Whether no change of ``counts_as`` is pending."""
+    override: messages.EndpointOverride | None
+    reason: str
+    site: str | None
+    host: str | None
+
+    @property
+    def condition(self) -> str:
+        """What the endpoint says about its server: "up", "down", "unknown" or "drained"."""
+        if self.override is not None:
+            return {"drain": "drained", "force-down": "down"}.get(self.override["kind"], self.state)
+        # A replica fails the check for the primary role, but is healthy at another priority.
+        has_other_role = self.state == "down" and self.counts_as == "living" and self.is_settled
+        return "up" if has_other_role else self.state
+
+    @property
+    def condition_since(self) -> str | None:
+        if self.override is None or self.override["kind"] == "force-up":
+            return self.since
+        return self.override.get("created_at")
+
+
+def summarize_server(
+    address: str, uses: Sequence[ServerUse], unstable_alert: messages.Attention | None = None
+) -> messages.Server:
+    """Return the state of the server that has the endpoints ``uses``."""
+    by_condition: dict[str, list[ServerUse]] = {}
+    for use in uses:
+        by_condition.setdefault(use.condition, []).append(use)
+    name_count = len({use.lb for use in uses})
+    state, evidence = _state_and_evidence(by_condition)
+    times = filter(None, [use.condition_since for use in evidence])
+    # A server is up once its last check passes, and has a problem from the first sign of it.
+    since = (max if state == "up" else min)(times, default=None)
+    if state == "up":
+        evidence = [use for use in uses if use.override or not (use.published or use.is_settled)]
+    cause = _describe_cause(evidence, name_count)
+    if unstable_alert is not None and state not in ("down", "drained"):
+        state = "unstable"
+        since = unstable_alert["since"]
+        cause = unstable_alert["sentence"]
+    return {
+        "address": address,
+        "hosts": sorted({use.host for use in uses if use.host}),
+        "sites": sorted({use.site for use in uses if use.site}),
+        "state": state,
+        "since": since,
+        "names": name_count,
+        "published_names": len({use.lb for use in uses if use.published}),
+        "unread_names": len({use.lb for use in uses if use.published is None}),
+        "overrides": sorted({use.override["kind"] for use in uses if use.override}),
+        "cause": cause,
+    }
+
+
+def _state_and_evidence(
+    by_condition: dict[str, list[ServerUse]],
+) -> tuple[messages.ServerState, list[ServerUse]]:
+    if "down" in by_condition:
+        return "partly-down" if "up" in by_condition else "down", by_condition["down"]
+    if "unknown" in by_condition:
+        return "unknown", by_condition["unknown"]
+    if "up" in by_condition:
+        return "up", by_condition["up"]
+    return "drained", by_condition["drained"]
+
+
+def _describe_cause(evidence: Sequence[ServerUse], name_count: int) -> str:
+    """Return the most common reason, and how many names are affected unless all are."""
+    if not evidence:
+        return ""
+    reason = Counter([use.reason for use in evidence]).most_common(1)[0][0]
+    names = {use.lb for use in evidence}
+    if len(names) == name_count:
+        return reason
+    return f"in {evidence[0].lb if len(names) == 1 else plural(len(names), 'name')}: {reason}"
+
+
+def has_state(server: messages.Server, states: Iterable[str]) -> bool:
+    """Return whether a server matches any value of ``--state``.
+
+    As for endpoints, "down" finds every failure, and "drained" and "forced" every such override.
+    """
+    matches = {"drained" if kind == "drain" else "forced" for kind in server["overrides"]}
+    matches.update((server["state"], server["state"].removeprefix("partly-")))
+    return not matches.isdisjoint(states)
+
+
+SORT_KEYS: dict[str, Callable[[messages.Server], Any]] = {
+    # Comparing lengths first puts 10.0.0.9 before 10.0.0.10.
+    "name": lambda server: (len(server["address"]), server["address"]),
+    "state": lambda server: STATES.index(server["state"]),
+    "since": lambda server: -from_time(server["since"]) if server["since"] else 0.0,
+    "site": lambda server: (not server["sites"], server["sites"]),
+}
+
+
+def sort_servers(servers: Iterable[messages.Server], keys: Sequence[str]) -> list[messages.Server]:
+    """Sort servers by each of the `SORT_KEYS` in ``keys``, and then by address."""
+    ordered = list(servers)
+    for key in ("name", *reversed(keys)):
+        ordered.sort(key=SORT_KEYS[key])
+    return ordered

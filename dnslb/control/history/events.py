@@ -1,0 +1,75 @@
+"""Selects log events by time, and by the name or server that they are about."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+
+from dnslb.api.codec import Malformed
+from dnslb.control.history.queries import HistoryQueries, HistoryResult
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.names import parse_qualified_name
+from dnslb.model.views.status import LogEntry, Status
+
+_NO_JOURNAL_WARNING = (
+    "the journal (event history on disk) is disabled on this instance, so only recent events are "
+    "available"
+)
+
+EventFilter = Callable[[LogEntry], bool]
+
+
+async def query_log(
+    history: HistoryQueries | None,
+    live_entries: Sequence[LogEntry],
+    since_wall: float,
+    until_wall: float = math.inf,
+    kinds: Collection[str] = (),
+) -> HistoryResult[list[LogEntry]]:
+    """Return a period's events from the journals, or from memory if ``history`` is None."""
+    if history is not None:
+        return await history.query_events(since_wall, live_entries, until_wall, kinds)
+    entries = [entry for entry in live_entries if since_wall <= entry.at_wall <= until_wall]
+    return HistoryResult([e for e in entries if not kinds or e.kind in kinds], _NO_JOURNAL_WARNING)
+
+
+def selected_addresses(subject: str, status: Status) -> set[str]:
+    """Return the servers that an argument selects, including an address that has been removed."""
+    selector = normalize_selector(subject)
+    views = (view for lb in status.loadbalancers.values() for view in lb.endpoints)
+    return {selector, *(view.endpoint.address for view in views if view.matches_selector(selector))}
+
+
+def event_filter(subject: str, status: Status) -> EventFilter:
+    """Return a test for the events that mention a name or a server.
+
+    A summary of many names does not list them, so a name also matches those about its servers.
+    """
+    if not subject.strip(". "):
+        raise Malformed("about: expected a name or an address")
+    words = selected_addresses(subject, status)
+    names: list[str] = []
+    with suppress(InvalidValue):  # It is an address or a URL.
+        names = status.matching_names(parse_qualified_name(subject), status.loadbalancers)
+    mentions_subject = _word_pattern([*words, *names]).search
+    servers = {v.endpoint.address for name in names for v in status.loadbalancers[name].endpoints}
+    mentions_server = _word_pattern(servers).search
+
+    def matches(entry: LogEntry) -> bool:
+        if mentions_subject(f"{entry.message} {entry.fields.get('lb', '')}"):
+            return True
+        is_summary = "more_names" in entry.fields or entry.kind in ("command", "incident")
+        return bool(servers and is_summary and mentions_server(entry.message))
+
+    return matches
+
+
+def _word_pattern(words: Iterable[str]) -> re.Pattern[str]:
+    """Match any of the names or addresses, but not as a part of a longer one."""
+    alternatives = (
+        re.escape(word.removesuffix(".")) + (r"(?!:[\w:])" if ":" in word else "") for word in words
+    )
+    return re.compile(rf"(?<![\w.:-])(?:{'|'.join(alternatives)})(?![\w-]|\.\w)")

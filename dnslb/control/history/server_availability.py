@@ -1,0 +1,102 @@
+"""Computes the availability of servers from the histories of their endpoints. No I/O."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import groupby, pairwise
+from operator import itemgetter
+
+from dnslb.api import messages
+from dnslb.api.codec import to_time
+from dnslb.control.history.availability import HealthRecord
+from dnslb.model.grouping import group_by
+
+TIMELINE_SLICES = 168
+"""For the default period of a week, each slice is an hour."""
+_LETTERS = {"down": "d", "partly-down": "p", "maintenance": "m", "up": "u"}
+_LETTERS_WORST_FIRST = "dpmu?"
+
+_Transition = tuple[float, str | None]
+
+
+def server_availability(
+    records: Iterable[HealthRecord], until_wall: float, addresses: Collection[str] | None = None
+) -> list[messages.ServerAvailability]:
+    """Return the availability of these servers or of all, the worst first."""
+    endpoints = [record for record in records if record.address and record.transitions]
+    start_wall = min((record.transitions[0][0] for record in endpoints), default=until_wall)
+    rows = [
+        _summarize(group, start_wall, until_wall)
+        for address, group in group_by(endpoints, lambda record: record.address).items()
+        if addresses is None or address in addresses
+    ]
+    return sorted(rows, key=lambda r: (-r["down_seconds"], -r["partly_down_seconds"], r["address"]))
+
+
+def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition]:
+    """Yield the server's state at each time when the health or drain of an endpoint changed."""
+    steps: list[tuple[float, int, str | bool | None]] = []
+    for index, record in enumerate(records):
+        steps += [(wall, index, state) for wall, state in record.transitions]
+        for start_wall, end_wall in record.drains:
+            steps += [(start_wall, index, True), (end_wall, index, False)]
+    health: list[str | None] = [None] * len(records)
+    is_drained = [False] * len(records)
+    counts: Counter[str | None] = Counter()
+
+    def condition(index: int) -> str | None:
+        return "maintenance" if is_drained[index] and health[index] else health[index]
+
+    for wall, simultaneous in groupby(sorted(steps, key=itemgetter(0)), itemgetter(0)):
+        for _, index, value in simultaneous:
+            counts[condition(index)] -= 1
+            if isinstance(value, bool):
+                is_drained[index] = value
+            else:
+                health[index] = value
+            counts[condition(index)] += 1
+        state = next((s for s in ("down", "up", "maintenance", "unknown") if counts[s]), None)
+        yield wall, "partly-down" if counts["down"] and counts["up"] else state
+
+
+def _summarize(
+    records: Sequence[HealthRecord], start_wall: float, until_wall: float
+) -> messages.ServerAvailability:
+    seconds = dict.fromkeys((*_LETTERS, "unknown"), 0.0)
+    outages_s: list[float] = []
+    is_in_outage = False
+    timeline = ["?"] * TIMELINE_SLICES
+    slice_s = (until_wall - start_wall) / TIMELINE_SLICES
+    transitions = [step for step in _server_transitions(records) if step[0] < until_wall]
+    for (from_wall, state), (to_wall, _) in pairwise([*transitions, (until_wall, None)]):
+        if state is None:
+            continue
+        seconds[state] += to_wall - from_wall
+        if state == "down":
+            outages_s.append((outages_s.pop() if is_in_outage else 0.0) + to_wall - from_wall)
+        # As for an endpoint, an outage lasts through a restart of dnslb or unknown health.
+        if state != "unknown":
+            is_in_outage = state == "down"
+            first = min(int((from_wall - start_wall) / slice_s), TIMELINE_SLICES - 1)
+            end = min(math.ceil((to_wall - start_wall) / slice_s), TIMELINE_SLICES)
+            # Periods do not overlap, so only the first slice can have a state already.
+            worst = min(timeline[first], _LETTERS[state], key=_LETTERS_WORST_FIRST.index)
+            timeline[first:end] = _LETTERS[state] * (end - first)
+            timeline[first] = worst
+    known_s = seconds["up"] + seconds["partly-down"] + seconds["down"]
+    return {
+        "address": records[0].address,
+        "names": len({record.lb for record in records}),
+        "available": round(1 - seconds["down"] / known_s, 6) if known_s else None,
+        "up_seconds": round(seconds["up"], 3),
+        "partly_down_seconds": round(seconds["partly-down"], 3),
+        "down_seconds": round(seconds["down"], 3),
+        "maintenance_seconds": round(seconds["maintenance"], 3),
+        "unknown_seconds": round(seconds["unknown"], 3),
+        "outages": len(outages_s),
+        "longest_outage_seconds": round(max(outages_s, default=0.0), 3),
+        "timeline": "".join(timeline),
+        "timeline_from": to_time(start_wall),
+    }

@@ -1,0 +1,97 @@
+"""Builds the response of ``GET /v1/servers`` from a status. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cache
+from typing import NamedTuple
+
+from dnslb.api.codec import Malformed, to_time
+from dnslb.api.servers import (
+    SORT_KEYS,
+    STATES,
+    ServerUse,
+    has_state,
+    sort_servers,
+    summarize_server,
+)
+from dnslb.api.text import join_words
+from dnslb.control.alert_facts import alert_message
+from dnslb.control.serializers import host_name, json_list_chunks, override_message
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.views.status import Status
+
+_ITEMS_PER_STEP = 300
+
+
+class ServerQuery(NamedTuple):
+    """Which servers to list. Their figures always cover all names."""
+
+    lb_names: Collection[str] | None = None
+    selector: str | None = None
+    states: Sequence[str] = ()
+    sites: Sequence[str] = ()
+    sort_keys: Sequence[str] = ("state",)
+
+
+def parse_server_query(
+    parameters: Mapping[str, str], lb_names: Collection[str] | None, status: Status
+) -> ServerQuery:
+    """Parse the query parameters. Raises `Malformed` for an unknown state, site or sort key."""
+    return ServerQuery(
+        lb_names,
+        normalize_selector(parameters["called"]) if "called" in parameters else None,
+        _parse_choices(parameters, "state", (*STATES, "forced")),
+        _parse_choices(parameters, "site", [site.name.casefold() for site in status.sites]),
+        _parse_choices(parameters, "sort", [*SORT_KEYS]) or ("state",),
+    )
+
+
+def _parse_choices(parameters: Mapping[str, str], name: str, choices: Sequence[str]) -> list[str]:
+    items = parameters[name].casefold().split(",") if name in parameters else []
+    values = [*dict.fromkeys(item.strip().removeprefix("site:") for item in items)]
+    for value in values:
+        if value not in choices:
+            hint = f"expected {join_words(choices, 'or')}" if choices else "there are none"
+            raise Malformed(f"unknown {name} {value[:40]!r}; {hint}")
+    return values
+
+
+def server_chunks(status: Status, query: ServerQuery) -> Iterator[bytes]:
+    """Yield a JSON list of `messages.Server`. An empty chunk lets other tasks run."""
+    uses_by_address: dict[str, list[ServerUse]] = {}
+    selected: set[str] = set()
+    format_time = cache(to_time)
+    pairs = ((lb, view) for lb in status.loadbalancers.values() for view in lb.endpoints)
+    for index, (lb, view) in enumerate(pairs):
+        use = ServerUse(
+            lb.name,
+            view.verdict.state,
+            view.counts_as,
+            None if lb.published is None else view.published,
+            format_time(view.since_wall),
+            view.settles_wall is None,
+            override_message(view.override),
+            view.reason,
+            view.endpoint.site,
+            host_name(view),
+        )
+        uses_by_address.setdefault(view.endpoint.address, []).append(use)
+        if (
+            (query.lb_names is None or lb.name in query.lb_names)
+            and (query.selector is None or view.matches_selector(query.selector))
+            and (not query.sites or view.endpoint.site.casefold() in query.sites)
+        ):
+            selected.add(view.endpoint.address)
+        if index % _ITEMS_PER_STEP == 0:
+            yield b""
+    alerts = {a.subject: alert_message(a) for a in status.attention if a.kind == "unstable"}
+    servers = []
+    for index, address in enumerate(selected):
+        uses = uses_by_address[address]
+        server = summarize_server(address, uses, alerts.get(address))
+        if not query.states or has_state(server, query.states):
+            servers.append(server)
+        if index % _ITEMS_PER_STEP == 0 or len(uses) > _ITEMS_PER_STEP:
+            yield b""
+    yield from json_list_chunks(sort_servers(servers, query.sort_keys))

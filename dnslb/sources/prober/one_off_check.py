@@ -1,0 +1,73 @@
+"""Runs checks outside the prober's schedule, for ``dnslb check`` and ``dnslbctl probe``."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Collection
+from contextlib import closing
+
+import trio
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
+from dnslb.sources.prober.checks.service_base import ServerStates
+from dnslb.sources.prober.checks.spoken_protocols import SeenProtocolStore
+from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
+from dnslb.sources.prober.request_pacer import RequestPacer
+from dnslb.sources.prober.result import CheckResult
+
+
+class OneOffCheckServices:
+    """The `CheckServices` for one-off HTTP checks, which keep no connection open."""
+
+    def __init__(self, searcher: RegexSearcher, monitor: Monitor) -> None:
+        self._searcher = searcher
+        self._monitor = monitor
+        self.pacer = RequestPacer()
+
+    async def pace(self) -> None:
+        await trio.sleep(self.pacer.reserve_slot(self._monitor, mono_s()))
+
+    def begin(self, port: int) -> bool:
+        return False
+
+    def connected(self) -> None:
+        pass
+
+    def keep(self, sock: socket.socket) -> None:
+        sock.close()
+
+    def dismiss(self, sock: socket.socket) -> None:
+        sock.close()
+
+    async def wait_for_server(self, port: int) -> None:
+        pass
+
+    async def wait_turn(self) -> None:
+        pass
+
+    async def search(self, expression: str, body: bytes) -> bool | None:
+        return await self._searcher.search(expression, body)
+
+
+async def run_single_check(
+    monitor: Monitor, names: Collection[str], seen_protocols: SeenProtocolStore | None = None
+) -> CheckResult:
+    """Run one check. ``names`` are those under which its endpoint is published.
+
+    A silent server fails a service check only if it is in ``seen_protocols``.
+    """
+    trust_store = TrustStore()
+    if check_type_of(monitor).needs_trust:
+        await trust_store.reload_cas()
+    async with trio.open_nursery() as nursery:
+        with (
+            closing(RegexSearcher(nursery)) as searcher,
+            closing(ServerStates(seen_protocols)) as states,
+        ):
+            services = OneOffCheckServices(searcher, monitor)
+            context = CheckContext(trust_store, names, services, server_states=states)
+            result = await check_once(monitor, context)
+    return result

@@ -1,0 +1,50 @@
+"""An outage's alert starts with its servers, and its numbers cover all failures."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.views.status import StatusAlert
+from tests.decide.controller_sim import ControllerSim
+from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
+
+
+def outages(sim: ControllerSim) -> list[StatusAlert]:
+    return [alert for alert in sim.status.attention if alert.kind == "outage"]
+
+
+@pytest.mark.parametrize(
+    ("name_count", "failed_count", "start"),
+    [
+        (1, 1, f"{FIRST} in n000.example.org failed"),
+        (2, 1, f"{FIRST} in n000.example.org and n001.example.org failed"),
+        (1, 2, f"{FIRST} and {SECOND} are failing. 2 of 3 endpoints in n000"),
+        (1, 3, f"{FIRST}, {SECOND} and {THIRD} are failing. n000.example.org is down"),
+        (6, 1, f"1 of 3 servers is failing: {FIRST}. 6 of 18 endpoints failed"),
+        (6, 2, f"2 of 3 servers are failing: {FIRST} and {SECOND}. 12 of 18 endpoints failed"),
+    ],
+)
+def test_text_starts_with_the_servers(name_count: int, failed_count: int, start: str) -> None:
+    (alert,) = outages(shared_servers_sim(name_count, *SERVERS[:failed_count]))
+    assert alert.sentence.startswith(start)
+
+
+def test_totals_include_the_failures_of_other_outages() -> None:
+    sim = shared_servers_sim(6, FIRST)
+    sim.wait(70)
+    sim.vote_all({SECOND: "down"})
+    sim.wait(5)
+    assert {alert.subject for alert in outages(sim)} == {FIRST, SECOND}
+    for alert in outages(sim):
+        assert alert.sentence.startswith(
+            f"2 of 3 servers are failing, including {alert.subject}. 12 of 18 endpoints are down, "
+            "of which 6 belong to this outage"
+        )
+
+
+def test_next_step_lists_at_most_five_ids() -> None:
+    (alert,) = outages(shared_servers_sim(5, FIRST))
+    assert f"dnslbctl approve {' '.join(alert.facts.held_ids)}," in alert.next
+    (alert,) = outages(shared_servers_sim(6, FIRST, SECOND))
+    assert alert.next.endswith(f"dnslbctl approve --withdrawals {FIRST} {SECOND}")
+    assert len(alert.facts.held_ids) == 6
