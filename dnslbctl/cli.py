@@ -14,6 +14,10 @@ from dnslb.api.text import join_words
 
 PROGRAM = "dnslbctl"
 FOREVER = "forever"
+WITHDRAWALS_HINT = (
+    "to approve held withdrawals without their ids, run dnslbctl approve --withdrawals "
+    "ADDRESS|site:NAME|all"
+)
 _UNIT_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _NUMBER_RE = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
 _DURATION_PART = re.compile(rf"({_NUMBER_RE})([dhms]?)")
@@ -168,6 +172,22 @@ _SINCE_OPTION = Option(
     "TIME",
     "start time, such as 10m, 2d or 03:12 (UTC); includes entries from before a restart",
 )
+_UNTIL_OPTION = Option("--until", "TIME", "end time, such as 1h (ago) or 06:00+01:00")
+_LOCAL_FLAG = Option("--local", "", "read and print times in this machine's time zone")
+_EXPAND_FLAG = Option("--expand", "", "on a terminal, do not fold similar lines into one")
+_BY_OPTION = Option("--by", "KEY", "group by name (default) or server", choices=("name", "server"))
+_WITHDRAWALS_FLAG = Option(
+    "--withdrawals",
+    "",
+    "instead of IDs, take ADDRESS, site:NAME or all, and approve their held withdrawals",
+)
+_SERVER_STATE_OPTION = Option(
+    "--state",
+    "STATE",
+    "show only these states, separated by commas: up, down (includes partly down), partly-down, "
+    "unstable, unknown, drained, forced",
+    choices=("up", "down", "partly-down", "unstable", "unknown", "drained", "forced"),
+)
 _READ_ONLY_FLAG = Option("--read-only", "", "disable all commands, for example on a wall display")
 _REASON_OPTION = Option("--reason", "R", "reason to record and show in the status", required=True)
 _SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completion="sites")
@@ -198,6 +218,13 @@ COMMANDS = (
     CommandSpec("status", "show overall health, alerts and a summary", options=[_CHECK, _WATCH]),
     CommandSpec("members", "list the members of the cluster", options=[_WATCH]),
     CommandSpec(
+        "servers",
+        "list servers with their state across all names",
+        "[NAME|ADDRESS]",
+        [_SERVER_STATE_OPTION, _SITE, _SORT_OPTION, _WATCH],
+        "names",
+    ),
+    CommandSpec(
         "endpoints",
         "list endpoints with their health and DNS state",
         "[NAME]",
@@ -207,18 +234,35 @@ COMMANDS = (
     CommandSpec(
         "changes",
         "list pending, held and recent DNS changes",
-        options=[_ALL_OPTION, _SINCE_OPTION, _WATCH],
+        options=[_ALL_OPTION, _SINCE_OPTION, _EXPAND_FLAG, _LOCAL_FLAG, _WATCH],
     ),
     CommandSpec(
         "events",
         "show the event log, oldest first",
-        options=[_FOLLOW_OPTION, _SINCE_OPTION, _LAST_OPTION, _WATCH_EVENTS_OPTION],
+        "[NAME|ADDRESS]",
+        [
+            _FOLLOW_OPTION,
+            _SINCE_OPTION,
+            _UNTIL_OPTION,
+            _LAST_OPTION,
+            _EXPAND_FLAG,
+            _LOCAL_FLAG,
+            _WATCH_EVENTS_OPTION,
+        ],
+        "names",
+    ),
+    CommandSpec(
+        "incidents",
+        "list incidents, or show the timeline of one",
+        "[ID]",
+        [_PERIOD_OPTION, _EXPAND_FLAG, _LOCAL_FLAG],
+        "incidents",
     ),
     CommandSpec(
         "availability",
-        "report the uptime of names and endpoints",
-        "[NAME]",
-        [_PERIOD_OPTION, _CSV_OPTION, _WATCH],
+        "report the uptime of names, endpoints or servers",
+        "[NAME|ADDRESS]",
+        [_PERIOD_OPTION, _BY_OPTION, _CSV_OPTION, _LOCAL_FLAG, _WATCH],
         "names",
     ),
     CommandSpec("overrides", "list active overrides and approvals", options=[_WATCH]),
@@ -226,9 +270,10 @@ COMMANDS = (
         "why",
         "explain why addresses are or are not in DNS",
         "NAME|ADDRESS",
-        [_AT_OPTION, _WATCH],
+        [_AT_OPTION, _LOCAL_FLAG, _WATCH],
         "names",
     ),
+    CommandSpec("probe", "repeat an endpoint's health check once", "ENDPOINT", [], "endpoints"),
     CommandSpec(
         "drain",
         "take endpoints out of DNS for maintenance",
@@ -262,7 +307,7 @@ COMMANDS = (
         "scopes",
     ),
     CommandSpec("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
-    CommandSpec("approve", "approve held changes", "ID...", [], "held"),
+    CommandSpec("approve", "approve held changes", "ID...", [_WITHDRAWALS_FLAG], "held"),
     CommandSpec("drop", "reject held changes", "ID...", [], "held"),
     CommandSpec(
         "release",
@@ -289,6 +334,13 @@ COMMANDS = (
 )
 
 SHORT_OPTIONS = {"-h": "--help", "-o": "--output", "-w": "--watch", "-y": "--yes"}
+_EXCLUSIVE_OPTIONS = (
+    ("--watch", "--at"),
+    ("--watch", "--csv"),
+    ("--csv", "--json"),
+    ("--watch", "--until"),
+    ("-f", "--until"),
+)
 _DNSLB_COMMANDS = (
     *("adopt", "agent", "check", "cluster", "demo", "fence", "init", "notify", "plan", "replay"),
     *("run", "simulate"),
@@ -315,7 +367,17 @@ _ARG_NOUNS = {
     "--reason --for": '--reason and --for, such as --reason "incident 1234" --for 1h',
 }
 """How an error names each required argument and option."""
-LB_COMMANDS = ("endpoints", "why", "drain", "force-up", "force-down", "clear", "undrain")
+LB_COMMANDS = (
+    "servers",
+    "endpoints",
+    "why",
+    "probe",
+    "drain",
+    "force-up",
+    "force-down",
+    "clear",
+    "undrain",
+)
 """The commands that use `--lb`; the others accept and ignore it."""
 DELEGATED_COMMANDS = ("config", "pki")
 """Commands that are passed on to `dnslb` with their arguments unparsed."""
@@ -356,6 +418,8 @@ def parse_args(argv: Sequence[str]) -> Invocation:
         _normalize_output_option(options, name)
         check_options(Invocation(name, arguments, options))
         if name != "raft":
+            if "--withdrawals" in options and not (arguments and all(map(str.strip, arguments))):
+                raise UsageError("--withdrawals requires ADDRESS, site:NAME or all", name)
             _validate_arguments(spec, arguments)
             _validate_command_options(spec, options)
     return Invocation(name, arguments, options)
@@ -430,21 +494,22 @@ def _extract_options(
 
 def _validate_arguments(spec: CommandSpec, arguments: list[str]) -> None:
     """Validate a command's arguments, raising `UsageError` on the first error."""
+    advice = f"; {WITHDRAWALS_HINT}" if spec.name == "approve" else ""
     # An empty argument usually comes from an unset shell variable.
     if len([arg for arg in arguments if arg.strip()]) < spec.args_min:
         list_command = _LIST_COMMANDS.get(spec.completion)
-        hint = f"; dnslbctl {list_command} lists them" if list_command else ""
+        hint = f"; dnslbctl {list_command} lists them{advice}" if list_command else ""
         raise UsageError(f"{spec.name} requires {_ARG_NOUNS[spec.arguments]}{hint}", spec.name)
     if spec.arguments == "ENDPOINT..." and not all(arg.strip() for arg in arguments):
         raise UsageError(f"{spec.name}: an ENDPOINT argument is empty", spec.name)
     if len(arguments) > spec.args_max:
         extra_args = " ".join(arguments[spec.args_max :])
-        raise UsageError(f"unexpected argument {extra_args!r} for {spec.name}", spec.name)
+        raise UsageError(f"unexpected argument {extra_args!r} for {spec.name}{advice}", spec.name)
 
 
 def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> None:
     """Validate a command's own options, raising `UsageError` on the first error."""
-    for flag, other_flag in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
+    for flag, other_flag in _EXCLUSIVE_OPTIONS:
         if flag in options and other_flag in options:
             raise UsageError(f"{flag} and {other_flag} cannot be combined", spec.name)
     required_names = (option.name for option in spec.options if option.required)

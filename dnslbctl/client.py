@@ -14,7 +14,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from dnslb.api.codec import BODY_BYTES_MAX, Malformed, decode, encode
-from dnslb.api.version import MISSING_HEADER, PREFIX, STALE_HEADER, TIME_HEADER, VERSION_HEADER
+from dnslb.api.version import (
+    MISSING_HEADER,
+    PREFIX,
+    STALE_HEADER,
+    TIME_HEADER,
+    UNKNOWN_PATH_PREFIX,
+    VERSION_HEADER,
+)
 from dnslbctl.errors import (
     Ambiguous as Ambiguous,
     Broken as Broken,
@@ -148,6 +155,18 @@ class Client:
         """Send `GET /v1<target>` and return the response, raising `Failed` on any error."""
         return self._exchange("GET", target, b"", self.timeout_s)
 
+    def servers(
+        self,
+        *,
+        lb: str | None = None,
+        called: str | None = None,
+        state: str | None = None,
+        site: str | None = None,
+        sort: str | None = None,
+    ) -> Reply:
+        """Return a list of `messages.Server`; the arguments are the parameters of `/servers`."""
+        return self.get("/servers" + query(lb=lb, called=called, state=state, site=site, sort=sort))
+
     def post(self, target: str, value: object, wait_s: float = 0.0) -> Reply:
         """Send `value` as JSON in a POST request and return the response.
 
@@ -159,11 +178,15 @@ class Client:
             raise Unreached(f"{error}; the command may or may not have been executed") from error
 
     def lines(
-        self, target: str, on_missing: Callable[[str], None] = lambda sentence: None
+        self,
+        target: str,
+        on_missing: Callable[[str], None] = lambda sentence: None,
+        on_idle: Callable[[], None] = lambda: None,
     ) -> Iterator[dict[str, Any]]:
         """Yield the objects of a JSON Lines stream as they arrive, until the daemon closes it.
 
         `on_missing` is called with an explanation if the daemon reports that some may be missing.
+        `on_idle` is called for each second in which the daemon has nothing to send.
         """
         deadline = Deadline(self.timeout_s)
         with self._connect(deadline.left_s) as sock:
@@ -181,6 +204,8 @@ class Client:
                         raise Broken(self.path, "closed the connection in the middle of a line")
                     if line.strip():  # blank lines are heartbeats
                         yield to_value(self.path, line, dict)
+                    else:
+                        on_idle()
                     deadline.renew(deadline.seconds)
             except OSError as error:
                 raise self.broken(error, deadline.seconds) from error
@@ -596,6 +621,8 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
         return Elsewhere(message, address=str(leader.get("address")))
     if kind == "control-socket":
         return Elsewhere(message, socket=str(fields.get("socket")))
+    if kind == "not-found" and message.startswith(f"{UNKNOWN_PATH_PREFIX}{PREFIX}/"):
+        return Refused(f"{message}; the daemon may be older than this dnslbctl")
     if kind == "denied":
         return Denied(message)
     return Refused(message or f"the daemon at {path} returned HTTP status {status}")

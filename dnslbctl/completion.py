@@ -188,5 +188,6 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
         for change in api_get("/changes").value
         if change["state"] == "held"
     },
+    "incidents": lambda api_get: {i["id"]: i["title"] for i in api_get("/incidents").value},
     "released": lambda api_get: dict.fromkeys(api_get("/status").value["released"], ""),
 }

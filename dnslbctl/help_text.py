@@ -14,8 +14,8 @@ COMMAND_GROUPS = (
     (
         "inspect",
         (
-            *("status", "endpoints", "why", "changes", "events", "availability", "overrides"),
-            *("members", "console"),
+            *("status", "servers", "endpoints", "why", "probe", "changes", "incidents", "events"),
+            *("availability", "overrides", "members", "console"),
         ),
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),
@@ -39,7 +39,7 @@ def main_help() -> str:
         lines.append(f"{title}:")
         for spec in filter(None, map(cli.find_command, names)):
             synopsis = f"{spec.name} {spec.arguments}".strip()
-            lines.append(f"  {synopsis:<26}{spec.text}")
+            lines.append(f"  {synopsis:<28} {spec.text}")
         lines.append("")
     lines += ["options:", *_option_lines(OPTIONS), ""]
     return "\n".join([*lines, *FOOTER_LINES])

@@ -19,6 +19,7 @@ from dnslbctl.command.override_commands import run_override
 from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
 from dnslbctl.text import output, streams
 
+CHECK_TIMEOUT_S_MAX = 60.0
 COMPLETION_TIMEOUT = "2"
 NO_TERMINAL_MESSAGE = (
     "the interactive console requires a terminal; use dnslbctl status for a summary, or "
@@ -75,6 +76,18 @@ def run_events(session: CommandSession) -> int:
     from dnslbctl.command import events_command  # noqa: PLC0415 - only this command
 
     return events_command.run_events(session)
+
+
+def run_probe(session: CommandSession) -> int:
+    """Have the daemon repeat an endpoint's checks, and exit with 1 unless all of them pass."""
+    request = {"endpoint": session.call.arguments[0], "lb": session.call.options.get("--lb")}
+    wait_s = session.call.get_seconds("--timeout", CHECK_TIMEOUT_S_MAX)
+    results = session.command_client().post("/probe", request, wait_s).value
+    outcomes = {True: ("passed", "ok"), False: ("failed", "bad"), None: ("not checked", "warn")}
+    rows = [(outcomes[r["passed"]], r["check"], r["lb"], r["message"]) for r in results]
+    header = ("RESULT", "CHECK", "NAME", "DETAIL")
+    session.print_result(results, lambda: output.table(header, rows, session.terminal))
+    return 0 if all(result["passed"] for result in results) else 1
 
 
 def run_availability(session: CommandSession) -> int:
@@ -265,6 +278,7 @@ def print_completions(session: CommandSession) -> int:
 HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "console": run_console,
     **dict.fromkeys(read_commands.READ_COMMANDS, run_read_command),
+    "probe": run_probe,
     "events": run_events,
     "availability": run_availability,
     **dict.fromkeys(("drain", "force-up", "force-down", "clear", "undrain"), run_override),

@@ -6,17 +6,21 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterable
+from itertools import groupby
 from typing import Any
 
 from dnslb.api.codec import from_time, to_time
 from dnslbctl import cli
 from dnslbctl.client import Failed, Refused, query
 from dnslbctl.connection.session import CommandSession
-from dnslbctl.pages.events import event_line
+from dnslbctl.pages.events import event_line, events_page
+from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.text import streams
 from dnslbctl.text.output import sanitize
 
 RECONNECT_DELAY_S = 1.0
+FOLD_DELAY_S_MAX = 2.0
+"""How long a followed event may wait for similar ones if the stream is never idle."""
 SHUTDOWN_MESSAGE = "the daemon is shutting down and closed the stream"
 
 
@@ -28,7 +32,13 @@ def run_events(session: CommandSession) -> int:
         raise cli.UsageError(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
     should_watch = "--watch" in options
     follow = "1" if should_watch or "-f" in options else None
-    params = query(follow=follow, since=options.get("--since"), last=count)
+    until = session.time_option("--until")
+    since = session.time_option("--since")
+    subject = _resolve_subject(session)
+    if subject or until:
+        # An older daemon would ignore these filters. It lacks this route too, and so refuses.
+        session.client().servers(state="unstable")
+    params = query(follow=follow, since=since, until=until, about=subject, last=count)
     printer = EventPrinter(session)
     last_error = ""
 
@@ -38,13 +48,15 @@ def run_events(session: CommandSession) -> int:
 
     while True:
         try:
-            printer.print_events(session.client().lines(f"/events{params}", warn_missing_events))
+            events = session.client().lines(f"/events{params}", warn_missing_events, printer.flush)
+            printer.print_events(events)
             message = SHUTDOWN_MESSAGE
         except Failed as error:
             if not (should_watch and printer.resume_time) or isinstance(error, Refused):
                 raise
             message = str(error).partition("\n")[0]
         if follow is None:
+            printer.print_closing_note()
             return 0
         if not should_watch:
             raise Failed(message)
@@ -53,7 +65,23 @@ def run_events(session: CommandSession) -> int:
             last_error = message
         time.sleep(RECONNECT_DELAY_S)
         session = session.new_session()
-        params = query(follow=follow, since=printer.resume_time) if printer.resume_time else params
+        if printer.resume_time:
+            params = query(follow=follow, since=printer.resume_time, about=subject)
+
+
+def _resolve_subject(session: CommandSession) -> str | None:
+    """Return the name or address to filter by, which need no longer be configured."""
+    text = "".join(session.call.arguments).strip()
+    if not text or is_endpoint(text):
+        return text or None
+    endpoints = session.get("/endpoints").value
+    # A removed name may be the end of a current one, so match a text with dots only as a prefix.
+    names = [e["lb"] for e in endpoints if "." not in text or e["lb"].startswith(f"{text}.")]
+    is_exact = any(endpoint["lb"] == text for endpoint in endpoints)
+    if is_exact or (name := resolve_partial_name(text, names)) is None:
+        return text
+    session.print_note(f"showing {name}, a partial match for {text}")
+    return name
 
 
 class EventPrinter:
@@ -62,6 +90,12 @@ class EventPrinter:
     def __init__(self, session: CommandSession) -> None:
         self._session = session
         self._printed_events: deque[dict[str, Any]] = deque(maxlen=1000)
+        self._should_fold = session.should_fold
+        self._is_following = session.call.has("-f") or session.call.has("--watch")
+        self._is_filtered = any(session.call.arguments) or session.call.has("--until")
+        self._waiting_events: list[dict[str, Any]] = []
+        self._flushed_mono = time.monotonic()
+        self._has_folded = False
 
     @property
     def resume_time(self) -> str:
@@ -73,13 +107,42 @@ class EventPrinter:
         return to_time(from_time(self._printed_events[-1]["at"]) - 0.001)
 
     def print_events(self, events: Iterable[dict[str, Any]]) -> None:
+        try:
+            self._receive(events)
+        finally:
+            self.flush()
+
+    def flush(self) -> None:
+        """Fold and print the waiting events, below their dates if they span several days."""
+        events, self._waiting_events = self._waiting_events, []
+        self._flushed_mono = time.monotonic()
+        terminal = self._session.terminal
+        days = [[*group] for _, group in groupby(events, lambda event: self._time_of(event)[:10])]
+        for day_events in days:
+            at = self._time_of(day_events[0])
+            lines = events_page(day_events, at, terminal, should_fold=True)
+            self._has_folded |= len(lines) < len(day_events)
+            heading = [terminal.paint(sanitize(at[:10]), "bold")] if len(days) > 1 else []
+            streams.print_lines([*heading, *lines])
+
+    def print_closing_note(self) -> None:
+        if self._has_folded:
+            self._session.print_note("similar events were folded; add --expand to list them all")
+        elif self._is_filtered and not self._printed_events:
+            self._session.print_note("no events match; --since TIME sets how far back to look")
+
+    def _time_of(self, event: dict[str, Any]) -> str:
+        return self._session.display_time(str(event.get("at", "")))
+
+    def _receive(self, events: Iterable[dict[str, Any]]) -> None:
         session = self._session
         earlier_events = [*self._printed_events]
         last_seq = None
         for event in events:
             seq = event.get("seq")
-            if isinstance(seq, int):
+            if isinstance(seq, int) and not self._is_filtered:
                 if last_seq is not None and seq > last_seq + 1 and not session.json:
+                    self.flush()
                     gap_count = seq - last_seq - 1
                     streams.print_lines([f"({gap_count} events skipped: they arrived too fast)"])
                 last_seq = seq
@@ -87,5 +150,10 @@ class EventPrinter:
             if fields in earlier_events:
                 continue
             self._printed_events.append(fields)
-            line = event_line(event, str(event.get("at", "")), session.terminal)
-            session.print_result(event, lambda line=line: [line])  # type: ignore[misc]
+            if self._should_fold:
+                self._waiting_events.append(event)
+                if self._is_following and time.monotonic() > self._flushed_mono + FOLD_DELAY_S_MAX:
+                    self.flush()
+            else:
+                line = event_line(event, self._time_of(event), session.terminal)
+                session.print_result(event, lambda line=line: [line])  # type: ignore[misc]

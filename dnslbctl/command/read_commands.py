@@ -104,6 +104,59 @@ def fetch_endpoints(session: CommandSession) -> CommandOutput:
     return _endpoints_output(session, reply, all_endpoints, is_mixed=keys[:1] not in ([], ["name"]))
 
 
+def _is_server(session: CommandSession, text: str) -> bool:
+    """Return whether an argument names a server. A load balancer of that name comes first."""
+    from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - few commands
+
+    if is_endpoint(text):
+        return True
+    is_host = _fetch_optional(session, "/servers" + query(called=text)) if "." in text else ()
+    return bool(is_host) and not _fetch_optional(session, "/endpoints" + query(lb=text))
+
+
+def fetch_servers(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.servers import servers_page  # noqa: PLC0415 - only this command
+
+    options = session.call.options
+    arguments = session.call.arguments
+    filters = {name: options.get(f"--{name}") for name in ("state", "site", "sort")}
+
+    def fetch(lb: str | None, called: str | None = None) -> Reply:
+        return session.get("/servers" + query(lb=lb, called=called, **filters))
+
+    if not arguments or _is_server(session, arguments[0]):
+        reply = fetch(options.get("--lb"), *arguments)
+    elif "--lb" in options:
+        raise cli.UsageError("NAME and --lb cannot be combined", "servers")
+    else:
+        reply = _query_by_partial_name(session, fetch)
+
+    def render_page(height: int | None = None) -> list[str]:
+        if not reply.value:
+            is_filtered = arguments or filters["state"] or filters["site"]
+            return ["no servers match the filter" if is_filtered else "no servers are configured"]
+        visible_servers = reply.value[:height]
+        lines = servers_page(visible_servers, reply.at, session.terminal)
+        return lines + [""] * (len(reply.value) - len(visible_servers))
+
+    return CommandOutput(reply, render_page, top_lines=render_page)
+
+
+def fetch_incidents(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.incidents import incidents_page, timeline_page  # noqa: PLC0415 - only here
+
+    parameters = query(since=session.time_option("--since"))
+    terminal = session.terminal
+    if not any(session.call.arguments):
+        reply = session.get(f"/incidents{parameters}")
+        return CommandOutput(reply, lambda: incidents_page(reply.value, reply.at, terminal))
+    reply = session.get(f"/incidents/{quote(session.call.arguments[0])}{parameters}")
+    should_fold = session.should_fold
+    return CommandOutput(
+        reply, lambda: timeline_page(reply.value, reply.at, terminal, should_fold=should_fold)
+    )
+
+
 def _services_flag(session: CommandSession) -> str | None:
     """Return the `services` parameter, which lets text output show `mysql://` for `tcp://`."""
     return None if session.json else "1"
@@ -164,7 +217,7 @@ def fetch_changes(session: CommandSession) -> CommandOutput:
 
     summary: Any = None if session.json else session.get("/status").value
     all_flag = "1" if session.call.has("--all") else None
-    since_text = session.call.options.get("--since")
+    since_text = session.time_option("--since")
     reply = session.get("/changes" + query(all=all_flag, since=since_text))
 
     def render_page() -> list[str]:
@@ -172,7 +225,13 @@ def fetch_changes(session: CommandSession) -> CommandOutput:
             return [pages.describe_empty_period(summary)]
         notes = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
         rejected_ids = rejected_change_ids(summary)
-        table = pages.changes_page(reply.value, reply.at, session.terminal, rejections=rejected_ids)
+        table = pages.changes_page(
+            reply.value,
+            reply.at,
+            session.terminal,
+            rejections=rejected_ids,
+            should_fold=session.should_fold,
+        )
         return [*table, *notes]
 
     return CommandOutput(reply, render_page)
@@ -203,7 +262,7 @@ def fetch_explanation(session: CommandSession) -> CommandOutput:
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:
-    at_time = session.call.options.get("--at")
+    at_time = session.time_option("--at")
     return session.get(f"/why/{quote(name)}" + query(at=at_time, services=_services_flag(session)))
 
 
@@ -286,18 +345,39 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
 
 def fetch_availability(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this command
+    from dnslbctl.pages.server_availability import server_availability_page  # noqa: PLC0415
 
-    def fetch(name: str | None) -> Reply:
-        since_text = session.call.options.get("--since")
-        return session.get("/availability" + query(since=since_text, lb=name))
+    arguments = session.call.arguments
+    has_server = bool(arguments) and _is_server(session, arguments[0])
+    grouping = cli.split_commas(session.call.options.get("--by", ""))
+    if len(grouping) > 1:
+        raise cli.UsageError("--by takes either name or server", "availability")
+    if has_server and grouping == ["name"]:
+        raise cli.UsageError("ADDRESS and --by name cannot be combined", "availability")
+    is_by_server = has_server or grouping == ["server"]
 
-    reply = _query_by_partial_name(session, fetch) if session.call.arguments else fetch(None)
-    return CommandOutput(reply, lambda: availability_page(reply.value, session.terminal))
+    def fetch(lb: str | None, called: str | None = None) -> Reply:
+        path = "/availability/servers" if is_by_server else "/availability"
+        return session.get(path + query(since=session.time_option("--since"), lb=lb, called=called))
+
+    if arguments and not has_server:
+        reply = _query_by_partial_name(session, fetch)
+    else:
+        reply = fetch(None, *arguments)
+
+    def render_page() -> list[str]:
+        if is_by_server:
+            return server_availability_page(reply.value, reply.at, session.terminal)
+        return availability_page(reply.value, session.terminal)
+
+    return CommandOutput(reply, render_page)
 
 
 READ_COMMANDS: dict[str, Callable[[CommandSession], CommandOutput]] = {
     "status": fetch_status,
     "members": fetch_members,
+    "servers": fetch_servers,
+    "incidents": fetch_incidents,
     "endpoints": fetch_endpoints,
     "changes": fetch_changes,
     "overrides": fetch_overrides,

@@ -21,6 +21,7 @@ from dnslbctl.client import (
     split_address,
 )
 from dnslbctl.text import output, streams
+from dnslbctl.text.local_time import read_local, to_local
 from dnslbctl.text.output import Terminal
 from dnslbctl.usage.raft_usage import MULTI_PREFIX
 
@@ -70,6 +71,26 @@ class CommandSession:
         except (OSError, ValueError):
             width = None  # the output is a pipe or a file
         return output.Terminal.detect(os.environ, width=width, encoding=sys.stdout.encoding)
+
+    @property
+    def should_fold(self) -> bool:
+        """Whether similar lines are folded into one, which happens only on a terminal."""
+        return self.terminal.width is not None and not (self.json or self.call.has("--expand"))
+
+    def display_time(self, timestamp: str) -> str:
+        """Return a timestamp in the time zone of the output; see `output.clock`."""
+        return to_local(timestamp) if self.call.has("--local") else timestamp
+
+    def time_option(self, name: str) -> str | None:
+        """Return a TIME option as the daemon should get it, or None if it was not given."""
+        text = self.call.options.get(name)
+        if text is None or not self.call.has("--local"):
+            return text
+        try:
+            return read_local(text, time.time())
+        except ValueError as error:
+            message = f"{name}: invalid time {text[:40]!r} ({error})"
+            raise cli.UsageError(message, self.call.command) from error
 
     def client(self) -> Client:
         """Return the client for the selected daemon, locating it on first use.
@@ -148,6 +169,7 @@ class CommandSession:
     def get(self, target: str) -> Reply:
         """Send a GET request, and warn on standard error if the response is stale or partial."""
         reply = self.client().get(target)
+        reply.at = self.display_time(reply.at)
         self.stale_data_warning = reply.stale and f"this data may be out of date: {reply.stale}"
         self.missing_data_warning = reply.missing
         for warning in (self.stale_data_warning, self.missing_data_warning):

@@ -12,6 +12,7 @@ from dnslbctl.text.output import Cell, Terminal, duration_text, sanitize, table
 if TYPE_CHECKING:
     from dnslb.api import messages
 
+NO_DATA_TEXT = "the journal has no data for that period"
 _TABLE_HEADER = (
     *("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST"),
     *("DOWN", "UNKNOWN", "TIME TO WITHDRAW"),
@@ -21,7 +22,7 @@ _TABLE_HEADER = (
 def availability_page(rows: Sequence[messages.Availability], terminal: Terminal) -> list[str]:
     """Render the availability table, with each name's endpoints indented below it."""
     if not rows:
-        return ["the journal has no data for that period"]
+        return [NO_DATA_TEXT]
     # Auto-detection tries checks that it then discards. They never have a health state.
     known_keys = {(row["lb"], row["address"]) for row in rows if row["available"] is not None}
     rows = [
@@ -43,14 +44,14 @@ def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]
         name,
         format_percentage(row["available"]),
         (outages, "warn") if row["outages"] else outages,
-        _duration_cell(row["longest_outage_seconds"]),
-        _duration_cell(row["down_seconds"]),
-        _duration_cell(row["unknown_seconds"]),
+        duration_cell(row["longest_outage_seconds"]),
+        duration_cell(row["down_seconds"]),
+        duration_cell(row["unknown_seconds"]),
         "" if withdrawal_s is None else duration_text(withdrawal_s),
     )
 
 
-def _duration_cell(seconds: float) -> str:
+def duration_cell(seconds: float) -> str:
     return duration_text(seconds) if seconds else "-"
 
 
@@ -61,7 +62,7 @@ def format_percentage(availability: float | None) -> str:
     return "100 %" if availability == 1 else f"{int(availability * 100_000) / 1000:.3f} %"
 
 
-def to_csv(rows: Sequence[messages.Availability]) -> str:
+def to_csv(rows: Sequence[messages.Availability | messages.ServerAvailability]) -> str:
     """Render availability rows as CSV with a header, leaving unknown values empty."""
     import csv  # noqa: PLC0415 - only here
     import io  # noqa: PLC0415 - only here

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.approval_advice import approve_withdrawals_command
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import split_change_reason
 from dnslb.api.text import and_more
+from dnslbctl.state.folding import Fold, fold_changes
+from dnslbctl.state.held_withdrawals import allows_bulk_approval, removed_addresses
 from dnslbctl.text.display_terms import CHANGE_STYLES, RenderContext
 from dnslbctl.text.output import (
     Line,
@@ -60,8 +63,8 @@ def addresses_per_cell(terminal: Terminal) -> int:
 
 
 def is_rejected(change: messages.Change, rejected_ids: Container[str]) -> bool:
-    """Return whether a change is in `rejected_ids`; the API still lists it as held."""
-    return change["state"] == "held" and change["id"] in rejected_ids
+    """Return whether a held change was rejected. Older leaders report that only in alerts."""
+    return change["state"] == "held" and change.get("rejected", change["id"] in rejected_ids)
 
 
 def changes_page(
@@ -71,6 +74,7 @@ def changes_page(
     known_errors: Sequence[str] = (),
     *,
     rejections: Container[str] = (),
+    should_fold: bool = False,
 ) -> list[str]:
     """Render the table of changes, followed by each write error that is not in `known_errors`.
 
@@ -83,24 +87,39 @@ def changes_page(
     shown_max = addresses_per_cell(terminal)
     rows = []
     change_ids_by_error: dict[str, list[str]] = {}
-    for change in changes:
-        if change["state"] == "failed" and change["id"] in retried_ids:
-            continue
+    changes = [c for c in changes if c["state"] != "failed" or c["id"] not in retried_ids]
+    for fold in fold_changes(changes) if should_fold else (Fold(None, [c]) for c in changes):
+        change = fold.items[0]
         if change["error"] and change["error"] not in known_errors:
-            change_ids_by_error.setdefault(change["error"], []).append(change["id"])
+            change_ids_by_error.setdefault(change["error"], []).extend(c["id"] for c in fold.items)
         symbol, tone = CHANGE_STYLES[change["state"]]
         state = "rejected" if is_rejected(change, rejections) else change["state"]
         state_cell = (f"{terminal.symbol(symbol)} {state}", tone)
         age = age_of(change["created_at"], now)
         record = f"{change['name']} {change['type']}"
         diff = summarize_address_diff(change, shown_max)
-        reason = _reason_cell(change, state, now, shown_max)
-        rows.append((change["id"], state_cell, age, record, diff, reason))
+        if fold.is_group:
+            names = count(fold.name_count, "name")
+            rows.append(
+                (terminal.symbol("folded"), state_cell, age, names, diff, _fold_reason(change))
+            )
+        else:
+            reason = _reason_cell(change, state, now, shown_max)
+            rows.append((change["id"], state_cell, age, record, diff, reason))
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
+    if len(rows) < len(changes):
+        lines += ["", f"Add --expand to list all {len(changes):,} changes with their ids."]
     for error, ids in change_ids_by_error.items():
         changes_text = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
         lines += ["", *paragraph(f"{changes_text} could not be written: {error}", terminal)]
     return lines
+
+
+def _fold_reason(example: messages.Change) -> str:
+    if allows_bulk_approval(example):
+        command = approve_withdrawals_command(removed_addresses(example))
+        return f"over the withdrawal limit; run {command}"
+    return f"for {example['name']}: {split_change_reason(example['reason'])[1]}"
 
 
 def _reason_cell(change: messages.Change, state: str, now: str, shown_max: int) -> str:

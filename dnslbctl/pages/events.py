@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from dnslb.api.legacy_text import change_in_past_tense
+from dnslb.api.legacy_text import change_in_event, change_in_past_tense, past_tense
+from dnslbctl.state.folding import Event, Fold, fold_events, health_message
 from dnslbctl.text.display_terms import event_label
-from dnslbctl.text.output import Line, Terminal, clock, sanitize
+from dnslbctl.text.output import Line, Terminal, clock, count, sanitize, table
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
 
@@ -18,12 +19,45 @@ def event_message(event: Mapping[str, object]) -> str:
     return change_in_past_tense(message) if is_change else message
 
 
-def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str:
-    """Format an event as one line: time, kind and message.
+def fold_message(fold: Fold[Event]) -> str:
+    """Describe a group of events that differ only in their name."""
+    event = fold.items[0]
+    names = count(fold.name_count, "name")
+    match event["kind"]:
+        case "verdict":
+            text = f"{health_message(event)}, in {names}"
+        case "held":
+            text = f"{count(fold.name_count, 'change')} held for approval ({event['addresses']})"
+        case "published":
+            text = f"{count(fold.name_count, 'change')} verified"
+        case _:
+            text = f"{past_tense(change_in_event(event['message'])[-1])} in {names}"
+    return sanitize(text)
 
-    An event from another member has that member's id before the message.
-    """
-    timestamp = terminal.paint(clock(str(event.get("at", "")), now), "dim")
+
+def events_page(
+    events: Sequence[Event], now: str, terminal: Terminal, *, should_fold: bool, wraps: bool = False
+) -> list[str]:
+    """Render events with their time, kind and message; `wraps` fits them to the terminal."""
+    rows = []
+    for fold in fold_events(events) if should_fold else (Fold(None, [e]) for e in events):
+        event = fold.items[0]
+        text = _full_message(event)
+        if fold.is_group:
+            text = f"{terminal.symbol('folded')} {fold_message(fold)}"
+        rows.append(((clock(str(event.get("at", "")), now), "dim"), event_label(event), text))
+    if wraps:
+        return table((), rows, terminal)
+    return [f"{terminal.paint(*at)}  {sanitize(kind):<12}  {text}" for at, kind, text in rows]
+
+
+def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str:
+    """Format an event as one line: time, kind and message."""
+    return events_page([event], now, terminal, should_fold=False)[0]
+
+
+def _full_message(event: Event) -> str:
+    """Return an event's message with its name, its change id and the member that logged it."""
     message = event_message(event)
     # Names can share an endpoint, and each has its own event about it.
     if event.get("kind") == "verdict" and (name := event.get("lb")):
@@ -32,7 +66,7 @@ def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str
         message = f"{message} (change {change_id})"
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
-    return f"{timestamp}  {sanitize(event_label(event)):<12}  {message}"
+    return message
 
 
 def event_detail_lines(event: Mapping[str, object]) -> list[Line]:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS, and_more, plural
+from dnslbctl.text.local_time import to_local
 
 Span = tuple[str, str]
 """A piece of text and its tone, which is a semantic style name such as "bad" or "dim"."""
@@ -166,12 +167,17 @@ def format_expiry(expires_at: str | None, now: str) -> str:
 
 
 def clock(timestamp: str | None, now: str = "") -> str:
-    """Format a timestamp as a UTC time of day, adding the date if it differs from that of `now`."""
+    """Format a timestamp as a time of day, adding the date if it differs from that of `now`.
+
+    The result is in UTC, unless `now` has an offset, which selects this machine's time zone.
+    """
     if timestamp is None:
         return "-"
+    if not (now or timestamp).endswith("Z"):
+        timestamp = to_local(timestamp)
     day = sanitize(timestamp[:10])
-    time = sanitize(timestamp[11:19])
-    return f"{time}Z" if day == now[:10] else f"{day} {time}Z"
+    time = sanitize(timestamp[11:19] + ("Z" if timestamp.endswith("Z") else timestamp[-6:]))
+    return time if day == now[:10] else f"{day} {time}"
 
 
 def count(number: int, noun: str, plural_noun: str = "") -> str:

@@ -33,6 +33,31 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         "members",
     ),
+    "servers": (
+        (
+            "A server is an address or a CNAME target. It is partly down if some of its checks "
+            "fail and others pass. IN DNS counts the names that currently publish it. NAME selects "
+            "the servers of one load balancer; the figures still cover all their names."
+        ),
+        "servers",
+        "servers --state down,unstable --site fra",
+    ),
+    "probe": (
+        (
+            "The instance that you are connected to runs the check exactly as configured, without "
+            "affecting any vote. The command exits with 1 unless every check passes."
+        ),
+        "probe 192.0.2.7 --lb www.example.org",
+    ),
+    "incidents": (
+        (
+            "An incident is a warning or a critical alert with its consequences, whether or not "
+            "notifications are configured. Its timeline has the failures, DNS changes, "
+            "notifications and commands of that time."
+        ),
+        "incidents --since 18:00 --local",
+        "incidents 5f1c9a02",
+    ),
     "endpoints": (
         (
             "VOTES counts the agents that see an endpoint up or down (? means no recent report). "
@@ -52,6 +77,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "events": (
         "Events include health changes, DNS updates and operator commands.",
         "events --since 10m -n 20",
+        "events 192.0.2.7 --since 02:00 --until 04:00 --local",
         "events -f",
     ),
     "availability": (
@@ -59,9 +85,12 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
             "one endpoint up; time with unknown health is excluded. TIME TO WITHDRAW is the median "
             "time from an endpoint being marked down until the provider accepted its withdrawal. "
+            "An ADDRESS or --by server reports on servers, worst first: PARTLY is the time when "
+            "only some of their checks failed, and MAINT. the time when they were drained. "
             f"{_PARTIAL_NAME_HELP}"
         ),
         "availability www --since 30d",
+        "availability --by server",
     ),
     "overrides": ("Each is listed with who set it, why, and when it expires.", "overrides"),
     "why": (
@@ -109,9 +138,13 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "approve": (
         (
             "dnslbctl changes lists the IDs. An approval covers exactly the change that was shown. "
-            "For a manual failback, you can give an endpoint, name or site instead of an ID."
+            "For a manual failback, you can give an endpoint, name or site instead of an ID. "
+            "With --withdrawals, it shows what will change and asks, or needs --yes; that never "
+            "covers an adoption, a deletion or a rejected change."
         ),
         "approve 5f1c9a02",
+        "approve --withdrawals 192.0.2.7",
+        "approve --withdrawals all --yes",
     ),
     "drop": (
         (

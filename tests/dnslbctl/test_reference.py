@@ -42,7 +42,7 @@ def test_every_path_is_explained() -> None:
     routes = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock())._routes
     for path, handlers_by_method in routes._handlers_by_path.items():
         for method in handlers_by_method:
-            assert f"`{method} {path.replace('/*', '/NAME')}" in API_PAGE, (method, path)
+            assert f"`{method} {path.removesuffix('*')}" in API_PAGE, (method, path)
 
 
 @pytest.mark.parametrize(
@@ -51,6 +51,10 @@ def test_every_path_is_explained() -> None:
         messages.Status,
         messages.Member,
         messages.Endpoint,
+        messages.Server,
+        messages.ServerAvailability,
+        messages.IncidentTimeline,
+        messages.ProbeResult,
         messages.Change,
         messages.StandingOrder,
         messages.Why,

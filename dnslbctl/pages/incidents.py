@@ -1,0 +1,58 @@
+"""Renders the list of incidents and the timeline of one, for commands and the console. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from dnslbctl.pages.events import events_page
+from dnslbctl.text.display_terms import SEVERITY_STYLES
+from dnslbctl.text.output import Span, Terminal, age_of, clock, paragraph, sanitize, table
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+NO_INCIDENTS_TEXT = "no incidents are recorded for that period"
+_ROUTINE_NOTE = "A routine failover is not an incident; see dnslbctl availability --by server."
+_HEADER = ("ID", "START", "DURATION", "SEVERITY", "CLIENTS", "CAUSE")
+_IMPACT_CELLS = {True: ("affected", "bad"), False: ("no impact", ""), None: ("unknown", "")}
+
+
+def incident_cells(incident: messages.IncidentRecord, now: str) -> list[Span]:
+    """Return an incident's start, duration, severity, impact on clients, and cause."""
+    _, severity, tone = SEVERITY_STYLES[incident["severity"]]
+    duration = (age_of(incident["since"], incident["ended_at"] or now), "")
+    if incident["state"] == "open":
+        duration = (f"{duration[0]}, {'ending' if incident['ended_at'] else 'open'}", tone)
+    elif incident["state"] == "unknown":
+        duration = ("unknown", "")
+    return [
+        (clock(incident["since"], now), ""),
+        duration,
+        (severity.lower(), tone),
+        _IMPACT_CELLS[incident["affected_clients"]],
+        (sanitize(incident["cause"] or incident["title"]), ""),
+    ]
+
+
+def incidents_page(
+    incidents: Sequence[messages.IncidentRecord], now: str, terminal: Terminal
+) -> list[str]:
+    """Render the table of incidents."""
+    rows = [(incident["id"], *incident_cells(incident, now)) for incident in incidents]
+    lines = table(_HEADER, rows, terminal) if rows else [NO_INCIDENTS_TEXT]
+    if terminal.width is not None:
+        lines += ["", "dnslbctl incidents ID shows the timeline of one."] if rows else []
+        lines += paragraph(_ROUTINE_NOTE, terminal)
+    return lines
+
+
+def timeline_page(
+    incident: messages.IncidentTimeline, now: str, terminal: Terminal, *, should_fold: bool
+) -> list[str]:
+    """Render an incident, followed by the events around it."""
+    start, duration, severity, impact, _ = (text for text, _ in incident_cells(incident, now))
+    facts = f"{severity}; began {start}; duration {duration}; clients: {impact}"
+    title = [terminal.paint(line, "bold") for line in paragraph(incident["title"], terminal)]
+    events = events_page(incident["events"], now, terminal, should_fold=should_fold, wraps=True)
+    return [*title, *paragraph(facts, terminal), "", *events]

@@ -1,0 +1,104 @@
+"""Renders servers for `dnslbctl servers` and the console. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from dnslb.api.servers import STATES
+from dnslbctl.text.display_terms import STATE_STYLE, RenderContext
+from dnslbctl.text.output import (
+    Line,
+    Span,
+    Terminal,
+    address_list,
+    age_of,
+    count,
+    record_value,
+    sanitize,
+    table,
+)
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+_HEADER = ("SERVER", "SITE", "STATE", "FOR", "IN DNS", "CAUSE")
+_STYLES = {
+    **STATE_STYLE,
+    "partly-down": ("warn", "warn"),
+    "unstable": ("warn", "warn"),
+    "drained": ("held", "held"),
+}
+
+
+def servers_page(servers: Sequence[messages.Server], now: str, terminal: Terminal) -> list[str]:
+    """Render the table of servers."""
+    rows = (
+        (
+            server_label(server),
+            ",".join(server["sites"]),
+            state_cell(server, terminal),
+            age_of(server["since"], now),
+            dns_cell(server),
+            server["cause"],
+        )
+        for server in servers
+    )
+    return table(_HEADER, rows, terminal, right=(3, 4), optional_column=1)
+
+
+def server_label(server: messages.Server) -> str:
+    address = record_value(server["address"])
+    return f"{address} ({address_list(server['hosts'], 1)})" if server["hosts"] else address
+
+
+def state_cell(server: messages.Server, terminal: Terminal) -> Span:
+    symbol, tone = _STYLES[server["state"]]
+    return f"{terminal.symbol(symbol)} {server['state'].replace('-', ' ')}", tone
+
+
+def dns_cell(server: messages.Server) -> Span:
+    """Return for how many of its names the server is in DNS; "?" stands for unread records."""
+    published = f"{server['published_names']:,}"
+    if server["unread_names"]:
+        published = f"{published}+?" if server["published_names"] else "?"
+    is_harmful = server["state"] == "down" and server["published_names"]
+    return f"{published} of {server['names']:,}", "bad" if is_harmful else ""
+
+
+def server_line(server: messages.Server, context: RenderContext) -> Line:
+    """Describe a server's state in one line, for details and forms."""
+    sites = f", site {address_list(server['sites'])}" if server["sites"] else ""
+    age = f" for {context.age_of(server['since'])}" if server["since"] else ""
+    noun = "name" if server["names"] == 1 else "names"
+    return [
+        (server_label(server), "bold"),
+        (f"{sites}  ", ""),
+        state_cell(server, context.terminal),
+        (f"{age}, in DNS for {dns_cell(server)[0]} {noun}", ""),
+    ]
+
+
+def server_lines(
+    server: messages.Server, held_count: int, names: Sequence[str], context: RenderContext
+) -> list[Line]:
+    """Render one server for the console's details pane."""
+    lines = [server_line(server, context)]
+    if server["cause"]:
+        lines.append([(sanitize(server["cause"]), "")])
+    if held_count:
+        text = f" to review {count(held_count, 'held withdrawal')}"
+        lines.append([("press ", "dim"), ("x", "key"), (text, "held")])
+    return [*lines, [("names  ", "dim"), (address_list(names, 3), "")]]
+
+
+def servers_summary(servers: Sequence[messages.Server]) -> Line:
+    """Count the servers in each state, and name the first few that are not up."""
+    problems = []
+    for state in STATES[:-1]:
+        if addresses := sorted(s["address"] for s in servers if s["state"] == state):
+            text = f", {len(addresses):,} {state.replace('-', ' ')} ({address_list(addresses, 3)})"
+            problems.append((text, _STYLES[state][1]))
+    if not problems:
+        return [(f"{len(servers):,}", "bold"), (", all up", "")]
+    return [(f"{len(servers):,} total", "bold"), *problems]

@@ -1,0 +1,121 @@
+"""Groups the changes or events that one server caused in many names. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+
+from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import change_in_event
+from dnslb.api.text import in_more_names
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+FOLDED_NAMES_MIN = 4
+FOLD_GAP_S = 60.0
+"""After a longer pause, the same effect counts as a new occurrence."""
+
+T = TypeVar("T")
+Event = Mapping[str, Any]
+_parse_time = lru_cache(maxsize=4096)(from_time)
+
+
+class Occurrence(NamedTuple):
+    """What decides whether an item joins a fold."""
+
+    effect: Hashable
+    """Equal for the items that differ only in their name."""
+    name: Hashable
+    at: str | None
+    """None if the time does not matter."""
+    name_count: int = 1
+
+
+class Fold(Generic[T]):
+    """Items that are shown as one line. Most folds have a single item, which is shown as it is."""
+
+    __slots__ = ("effect", "items", "last_wall", "name_count", "names")
+
+    def __init__(self, effect: Hashable, items: list[T]) -> None:
+        self.effect = effect
+        self.items = items
+        self.names: set[Hashable] = set()
+        self.name_count = 0
+        self.last_wall = 0.0
+
+    @property
+    def is_group(self) -> bool:
+        return len(self.items) > 1 and self.name_count >= FOLDED_NAMES_MIN
+
+
+def _fold(items: Iterable[T], describe: Callable[[T], Occurrence | None]) -> list[Fold[T]]:
+    """Return the items in their order, with each group in the place of its first item.
+
+    A name that repeats starts a new group, so that a flapping server's failures stay apart.
+    """
+    latest: dict[Hashable, Fold[T]] = {}
+    assignments: list[tuple[T, Fold[T] | None]] = []
+    for item in items:
+        fold = None
+        if (occurrence := describe(item)) is not None:
+            effect, name, at, name_count = occurrence
+            wall = _parse_time(at) if at else 0.0
+            fold = latest.get(effect)
+            if fold is None or name in fold.names or abs(wall - fold.last_wall) > FOLD_GAP_S:
+                fold = latest[effect] = Fold(effect, [])
+            fold.items.append(item)
+            fold.names.add(name)
+            fold.name_count += name_count
+            fold.last_wall = wall
+        assignments.append((item, fold))
+    folds = []
+    for item, fold in assignments:
+        if fold is None or not fold.is_group:
+            folds.append(Fold(None, [item]))
+        elif fold.items[0] is item:
+            folds.append(fold)
+    return folds
+
+
+def fold_changes(changes: Iterable[messages.Change]) -> list[Fold[messages.Change]]:
+    """Group the changes that have the same state, and remove and add the same addresses."""
+    return _fold(changes, _describe_change)
+
+
+def _describe_change(change: messages.Change) -> Occurrence | None:
+    before = frozenset(change["before"])
+    after = frozenset(change["after"])
+    if before == after:
+        return None
+    state = (change["state"], change.get("hold"), change.get("rejected"), change["error"])
+    effect = (state, change["cause"], before - after, after - before, bool(after))
+    is_waiting = change["state"] in ("held", "pending")
+    return Occurrence(effect, change["name"], None if is_waiting else change["created_at"])
+
+
+def fold_events(events: Iterable[Event]) -> list[Fold[Event]]:
+    """Group the events that report the same thing about the same servers."""
+    return _fold(events, _describe_event)
+
+
+def health_message(event: Event) -> str:
+    """Return the message of a health event, without the number of names that it stands for."""
+    message = str(event.get("message", ""))
+    count = event.get("more_names")
+    return message.removesuffix(in_more_names(count)) if count else message
+
+
+def _describe_event(event: Event) -> Occurrence | None:
+    kind = event.get("kind")
+    at = event.get("at")
+    if kind == "verdict" and ("lb" in event or "more_names" in event):
+        name = event.get("lb", id(event))
+        return Occurrence((kind, health_message(event)), name, at, event.get("more_names", 1))
+    if kind == "held" and "addresses" in event:
+        return Occurrence((kind, event["addresses"]), event.get("id"), at)
+    if kind in ("applied", "elsewhere", "published") and "id" in event:
+        rrset, *change = change_in_event(str(event.get("message", "")))
+        return Occurrence(kind if kind == "published" else (kind, *change), rrset, at)
+    return None
