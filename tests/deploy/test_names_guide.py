@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product
 from pathlib import Path
 
@@ -13,12 +16,16 @@ import pytest
 import yaml
 
 from tests.deploy.manifests import find_workload, render_chart
+from tests.doubles.pki import Authority
+from tests.programs import needs_program
 from tests.system import daemons
 from tests.system.faults.network import NetNamespace
 from tests.system.harness import DaemonHarness, Endpoint
 from tests.system.kubernetes.kube_namespace import KubeNamespace
-from tests.system.kubernetes.kube_objects import set_addresses
+from tests.system.kubernetes.kube_objects import delete_object, set_addresses
+from tests.system.ports import HOST, free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
+from tests.system.servers.traefik import Traefik
 from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
@@ -35,6 +42,7 @@ TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
 INGRESS_YAML, RBAC_RULES_YAML, HELM_VALUES_YAML = _code_blocks("yaml")
 (NAMES_JSON,) = _code_blocks("json")
 SHOP_NAME = "shop.apps.example.org"
+FRA_IP, AMS_IP = "127.0.0.1", "127.0.0.2"
 
 
 @pytest.fixture
@@ -83,6 +91,9 @@ def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: 
     objects = render_chart("--values", str(values_file))
     granted_rules = [rule for manifest in objects for rule in manifest.get("rules", ())]
     assert _permissions(granted_rules) == _permissions(yaml.safe_load(RBAC_RULES_YAML))
+    (cluster_role,) = (manifest for manifest in objects if manifest["kind"] == "ClusterRole")
+    assert "k8s://*/ingresses" in TWO_CLUSTERS_TOML
+    assert ("networking.k8s.io", "ingresses", "list") in _permissions(cluster_role["rules"])
     pod_spec = find_workload(objects)["spec"]["template"]["spec"]
     assert "/etc/dnslb/clusters" in [
         mount["mountPath"] for mount in pod_spec["containers"][0]["volumeMounts"]
@@ -96,54 +107,151 @@ def test_manifest_grants_the_listed_rules() -> None:
     assert binding["roleRef"]["name"] == role["metadata"]["name"]
 
 
-@pytest.mark.long
-@pytest.mark.usefixtures("kube_apiserver")  # skips the test if the programs are missing
-def test_name_from_two_clusters_fails_over(daemon_harness: DaemonHarness) -> None:
-    def published_ips() -> set[str]:
-        rdataset = dns.zone.from_file(str(daemon_harness.zone), "example.org.").get_rdataset(
-            "shop.apps", "A"
-        )
-        return {record.to_text() for record in rdataset or ()}
-
+@pytest.fixture
+def clusters(daemon_harness: DaemonHarness) -> Iterator[list[KubeNamespace]]:
+    """The namespace shop in fra and ams, with the guide's access and its Ingress."""
     with ExitStack() as stack:
-        table_toml = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
-        servers_by_site = {}
+        namespaces = []
         for site in ("fra", "ams"):
             (daemon_harness.directory / site).mkdir()
-            servers_by_site[site] = KubeApiServer(daemon_harness.directory / site)
-            stack.callback(servers_by_site[site].stop)
-        for (site, server), address in zip(
-            servers_by_site.items(), ("127.0.0.1", "127.0.0.2"), strict=True
-        ):
+            server = KubeApiServer(daemon_harness.directory / site)
+            stack.callback(server.stop)
             server.wait_ready()
+            server.start_token_controller()
             admin_client = stack.enter_context(server.client(server.admin_token))
-            kube = KubeNamespace(server, admin_client, server.directory)
-            script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
-            script += "kubectl create namespace shop\nkubectl apply -f -\n"
-            script_result = kube.run(
+            kube = KubeNamespace(server, admin_client, server.directory, "shop")
+            script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml") + "kubectl apply -f -"
+            result = kube.run(
                 "bash", "-ec", script, stdin=INGRESS_YAML, cwd=daemon_harness.directory
             )
-            assert script_result.returncode == 0, script_result.stderr
-            kube.name = "shop"
-            set_addresses(kube, "ingresses", "web", address)
-            daemon_harness.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
-            table_toml = table_toml.replace("https:443", f"http:{ingress_endpoint.port}", 1)
-        _write_config(daemon_harness, table_toml)
-        script_result = daemons.run("check", "--config", str(daemon_harness.config))
-        assert script_result.returncode == 0, script_result
-        daemon_harness.start()
-        daemon_harness.wait(lambda: published_ips() == {"127.0.0.1"})
-        daemon_harness.wait(
-            lambda: daemon_harness.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2
-        )
+            assert result.returncode == 0, result.stderr
+            namespaces.append(kube)
+        yield namespaces
 
-        daemon_harness.wait(lambda: any(kube.list_objects("Event")))
 
-        assert daemon_harness.ctl("drain", "site:fra", "--reason", "test").returncode == 0
-        daemon_harness.wait(lambda: published_ips() == {"127.0.0.2"})
-        assert daemon_harness.ctl("clear", "site:fra").returncode == 0
-        daemon_harness.wait(lambda: published_ips() == {"127.0.0.1"})
+def _published_ips(harness: DaemonHarness) -> set[str]:
+    zone = dns.zone.from_file(str(harness.zone), "example.org.")
+    return {record.to_text() for record in zone.get_rdataset("shop.apps", "A") or ()}
 
-        servers_by_site["fra"].stop()
-        daemon_harness.endpoints[0].down()
-        daemon_harness.wait(lambda: published_ips() == {"127.0.0.2"})
+
+@pytest.mark.long
+@needs_program("kubectl")
+def test_name_from_two_clusters_fails_over(
+    daemon_harness: DaemonHarness, clusters: list[KubeNamespace]
+) -> None:
+    harness = daemon_harness
+    table_toml = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
+    for kube, address in zip(clusters, (FRA_IP, AMS_IP), strict=True):
+        set_addresses(kube, "ingresses", "web", address)
+        harness.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
+        table_toml = table_toml.replace("https:443", f"http:{ingress_endpoint.port}", 1)
+    _write_config(harness, table_toml)
+    check_result = daemons.run("check", "--config", str(harness.config))
+    assert check_result.returncode == 0, check_result
+    harness.start()
+    harness.wait(lambda: _published_ips(harness) == {FRA_IP})
+    harness.wait(lambda: harness.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2)
+    harness.wait(lambda: any(clusters[1].list_objects("Event")))
+
+    assert harness.ctl("drain", "site:fra", "--reason", "test").returncode == 0
+    harness.wait(lambda: _published_ips(harness) == {AMS_IP})
+    assert harness.ctl("clear", "site:fra").returncode == 0
+    harness.wait(lambda: _published_ips(harness) == {FRA_IP})
+
+    clusters[0].server.stop()
+    harness.endpoints[0].down()
+    harness.wait(lambda: _published_ips(harness) == {AMS_IP})
+
+
+class Pod(BaseHTTPRequestHandler):
+    """An application that fails the table's default path."""
+
+    def do_GET(self) -> None:
+        self.send_response(200 if self.path == "/healthz" else 404)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Keep the test's output clean."""
+
+
+@pytest.fixture
+def pod_port() -> Iterator[int]:
+    with ThreadingHTTPServer((HOST, free_port()), Pod) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
+
+
+def _newest_event(kube: KubeNamespace, kind: str) -> str:
+    events = [e for e in kube.list_objects("Event") if e["involvedObject"]["kind"] == kind]
+    newest = max(events, key=lambda event: int(event["metadata"]["resourceVersion"]), default=None)
+    return f"{newest['reason']} {newest['message']}" if newest else ""
+
+
+def _add_route_sources(harness: DaemonHarness, clusters: list[KubeNamespace]) -> None:
+    patch = json.dumps({"rules": yaml.safe_load(RBAC_RULES_YAML)})
+    for kube in clusters:
+        result = kube.run("kubectl", "patch", "clusterrole", "dnslb-reader", "--patch", patch)
+        assert result.returncode == 0, result.stderr
+    config = harness.config.read_text()
+    harness.config.write_text(re.sub(r"(.*)/ingresses(.*\n)", r"\g<0>\1/httproutes\2", config))
+    assert harness.ctl("reload").returncode == 0
+
+
+@pytest.mark.long
+@needs_program("kubectl")
+@needs_program("traefik")
+def test_life_of_a_name_behind_traefik_has_true_events_and_no_page(
+    daemon_harness: DaemonHarness, clusters: list[KubeNamespace], pod_port: int
+) -> None:
+    harness = daemon_harness
+    port = free_port()
+    tls = Authority(harness.directory / "pki").issue(SHOP_NAME)
+    fra = Traefik(clusters[0], FRA_IP, port, tls)
+    ams = Traefik(clusters[1], AMS_IP, port, tls)
+    sent = harness.directory / "sent"
+    command = harness.directory / "notify"
+    command.write_text(f"#!/bin/sh\ncat >>{sent}\n")
+    command.chmod(0o700)
+    table_toml = TWO_CLUSTERS_TOML.replace(":443", f":{port}")
+    _write_config(harness, f'{table_toml}ca = "{tls.ca}"\n[notify]\ncommand = "{command}"\n')
+
+    def expect(kind: str, pattern: str, address: str) -> None:
+        harness.wait(lambda: bool(re.match(pattern, _newest_event(fra.kube, kind))))
+        assert _published_ips(harness) == {address}
+        assert "critical" not in {
+            alert["severity"] for alert in harness.json("status")["attention"]
+        }
+
+    published = rf"Published {SHOP_NAME}: DNS has {FRA_IP}\. The health check passes\.$"
+    for traefik in (fra, ams):
+        traefik.scale(1, pod_port)
+    harness.start()
+    harness.wait(lambda: _newest_event(ams.kube, "Ingress").startswith("Published"))
+    expect("Ingress", published, FRA_IP)
+
+    fra.scale(0, pod_port)
+    cause = rf"{FRA_IP} at site fra .* HTTP 404\. Check that the backend Service has ready pods"
+    expect("Ingress", f"FailedOver .* failed over to {AMS_IP}, because .* {cause}", AMS_IP)
+    fra.scale(1, pod_port)
+    expect("Ingress", published, FRA_IP)
+
+    _add_route_sources(harness, clusters)
+    metadata = yaml.safe_load(INGRESS_YAML)["metadata"]
+    for traefik in (fra, ams):
+        traefik.apply_route(SHOP_NAME, labels=metadata["labels"])
+    harness.wait(lambda: _newest_event(ams.kube, "HTTPRoute").startswith("Published"))
+    expect("HTTPRoute", published, FRA_IP)
+    for traefik in (fra, ams):
+        traefik.apply_route(SHOP_NAME, **metadata)
+        delete_object(traefik.kube, "ingresses", "web")
+    expect("Ingress", "Released .* but another object", FRA_IP)
+    expect("HTTPRoute", published, FRA_IP)
+
+    for traefik in (ams, fra):
+        delete_object(traefik.kube, "httproutes", "web")
+    expect("HTTPRoute", "Released .* Its records stay in DNS without failover", FRA_IP)
+    # The warning about the released name takes a minute, so any page would have come before it.
+    harness.wait(lambda: sent.exists() and "no longer declared" in sent.read_text())
+    assert '"critical"' not in sent.read_text()

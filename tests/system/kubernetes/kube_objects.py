@@ -207,7 +207,7 @@ def define_gateway_crd(kube_namespace: KubeNamespace) -> None:
         "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
         "status": {"type": "object", "properties": {"addresses": addresses}},
     }
-    _define_crd(kube_namespace, "Gateway", properties)
+    define_crd(kube_namespace, "Gateway", properties)
 
 
 def define_httproute_crd(kube_namespace: KubeNamespace) -> None:
@@ -241,17 +241,25 @@ def define_httproute_crd(kube_namespace: KubeNamespace) -> None:
     spec = object_schema(
         hostnames=array_schema(string_schema), parentRefs=array_schema(parent_schema)
     )
-    _define_crd(
+    define_crd(
         kube_namespace,
         "HTTPRoute",
         {"spec": spec, "status": object_schema(parents=array_schema(parent_status_schema))},
     )
 
 
-def _define_crd(kube_namespace: KubeNamespace, kind: str, properties: KubeObject) -> None:
-    plural = f"{kind.lower()}s"
+def define_crd(
+    kube_namespace: KubeNamespace,
+    kind: str,
+    properties: KubeObject,
+    *,
+    plural: str = "",
+    version_name: str = "v1",
+) -> None:
+    """Register a kind of the Gateway API, and wait until it is served."""
+    plural = plural or f"{kind.lower()}s"
     version = {
-        "name": "v1",
+        "name": version_name,
         "served": True,
         "storage": True,
         "subresources": {"status": {}},
@@ -265,7 +273,7 @@ def _define_crd(kube_namespace: KubeNamespace, kind: str, properties: KubeObject
         },
         "spec": {
             "group": GATEWAY_GROUP,
-            "scope": "Namespaced",
+            "scope": "Cluster" if kind == "GatewayClass" else "Namespaced",
             "names": {"kind": kind, "plural": plural},
             "versions": [version],
         },
@@ -274,7 +282,7 @@ def _define_crd(kube_namespace: KubeNamespace, kind: str, properties: KubeObject
     response = kube_namespace.admin.post(path, json=definition)
     assert response.status_code in (201, 409), response.text
     assert any(
-        kube_namespace.admin.get(object_path(kube_namespace, plural)).is_success
+        kube_namespace.admin.get(f"/apis/{GATEWAY_GROUP}/{version_name}/{plural}").is_success
         for _ in poll_attempts()
     )
 
@@ -322,7 +330,7 @@ def create_listener_set(
 ) -> None:
     """Create a ListenerSet with one listener, which ``gateway`` has accepted."""
     any_object = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
-    _define_crd(kube_namespace, "ListenerSet", {"spec": any_object, "status": any_object})
+    define_crd(kube_namespace, "ListenerSet", {"spec": any_object, "status": any_object})
     listener = {**_GATEWAY_LISTENER, "hostname": hostname}
     body = {
         "apiVersion": f"{GATEWAY_GROUP}/v1",

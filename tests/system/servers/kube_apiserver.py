@@ -9,6 +9,7 @@ Tests use the `kube_namespace` fixture of `kube_namespace.py`.
 from __future__ import annotations
 
 import json
+import os
 import pickle
 import secrets
 import ssl
@@ -86,15 +87,42 @@ class KubeApiServer:
             "endpoint-reconciler-type": "none",
         }
 
-    def _start_process(self, program: str, flags: Mapping[str, object]) -> subprocess.Popen[bytes]:
+    def _start_process(
+        self, program: str, flags: Mapping[str, object], environ: Mapping[str, str] | None = None
+    ) -> subprocess.Popen[bytes]:
         arguments = [f"--{name}={value}" for name, value in flags.items()]
         with (self.directory / f"{program}.log").open("wb") as log:
             return subprocess.Popen(
                 [*_EXIT_WITH_PARENT_PREFIX, program, *arguments],
+                env=environ,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
+
+    def start_controller(self, program: str, flags: Mapping[str, object]) -> None:
+        """Run a program as this cluster's administrator, until the server stops."""
+        require_program(program)
+        kubeconfig = self.write_kubeconfig(
+            self._kubeconfig_of(program), self.admin_token, "default"
+        )
+        environ = {"PATH": os.environ["PATH"], "KUBECONFIG": str(kubeconfig)}
+        self._processes.append(self._start_process(program, flags, environ))
+
+    def start_token_controller(self) -> None:
+        """Run the controller that fills the token Secrets of service accounts."""
+        program = "kube-controller-manager"
+        flags = {
+            "kubeconfig": self._kubeconfig_of(program),
+            "controllers": "serviceaccount-token",
+            "service-account-private-key-file": self.directory / "pki" / "service-accounts.key",
+            "leader-elect": "false",
+            "secure-port": 0,
+        }
+        self.start_controller(program, flags)
+
+    def _kubeconfig_of(self, program: str) -> Path:
+        return self.directory / f"{program}.kubeconfig"
 
     def client(self, token: str) -> httpx.Client:
         """Return an HTTP client that authenticates with ``token``. The caller closes it."""
