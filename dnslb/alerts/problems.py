@@ -64,7 +64,7 @@ class Problem(NamedTuple):
     suspects: frozenset[str] = frozenset()
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
     continues: tuple[Key, ...] = ()
-    """For an alert about a name of unknown health, the problems that it keeps from resolving."""
+    """The problems of its name whose page it joins, as when an outage recurs or becomes unknown."""
     error: str = ""
     """For a provider's failure, the evidence of its exact error."""
 
@@ -209,6 +209,8 @@ class _ProblemBuilder:
         problem = self._with_impact(Problem(root, self._key(root)), root)
         if summary.kind == Kind.OUTAGE:
             return self._with_outage(problem, summary)
+        if root.kind == Kind.UNSTABLE and (view := self._status.loadbalancers.get(root.subject)):
+            return _as_repeated_outages(problem, view)
         evidence = self._provider_evidence(root)
         if summary.kind == Kind.ZONE_ERRORS and root.subject not in self._separate_zones:
             problem = problem._replace(alert=summary._replace(severity=root.severity))
@@ -239,6 +241,8 @@ class _ProblemBuilder:
                 addresses=failed.union(address.address for address in view.down_addresses),
                 failed_wall=max((down_since[a] for a in served), default=-math.inf),
             )
+            if alert.kind == Kind.ALL_DOWN:
+                problem = problem._replace(continues=((Kind.UNSTABLE, view.name),))
             if alert.kind == Kind.POSSIBLY_DOWN:
                 problem = problem._replace(addresses=_possibly_down_addresses(view))
             if alert.kind == Kind.FAILOVER_BLOCKED:
@@ -310,6 +314,16 @@ class _ProblemBuilder:
         )
         origins = frozenset(site or address for address, site in site_by_address.items())
         return problem._replace(causes=causes, name=view.name, origins=origins)
+
+
+def _as_repeated_outages(problem: Problem, view: LoadBalancerView) -> Problem:
+    """Return the problem of a name that keeps going down, whose causes are all its servers."""
+    addresses = sorted({e.endpoint.address for e in view.endpoints if e.override is None})
+    return problem._replace(
+        causes=tuple(frozenset({SERVER_EVIDENCE + address}) for address in addresses),
+        continues=((Kind.ALL_DOWN, view.name),),
+        harm=problem.alert.sentence,
+    )
 
 
 def _without_warning_evidence(root: Problem) -> Problem:

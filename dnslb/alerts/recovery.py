@@ -10,6 +10,7 @@ from dnslb.alerts.problems import Problem, lacks_quorum
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.balancers.discovered_names import is_covered
+from dnslb.model.views.recurrence import STABLE_AFTER_S
 from dnslb.model.views.status import LoadBalancerView, Status
 
 RESOLVE_S = 60.0
@@ -116,6 +117,8 @@ def may_still_be_true(
         return any(agent.name == subject and not agent.fresh for agent in status.agents)
     if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
         return lacks_quorum(status)
+    if kind == Kind.UNSTABLE:
+        return _may_be_unstable(status, subject)
     if entry.scope == "site":
         return is_site_unknown(status, subject)
     if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.dormant_names:
@@ -133,6 +136,16 @@ def _is_refusal_unknown(status: Status, subject: str) -> bool:
     readable = sources.difference(status.unreadable_sources)
     is_read = any(subject.endswith(f" in {source}") for source in readable)
     return bool(status.unreadable_sources) and not is_read
+
+
+def _may_be_unstable(status: Status, subject: str) -> bool:
+    """Return whether failures could recur unnoticed. A new process has to count them again."""
+    is_counting = status.at.mono - status.started_mono < STABLE_AFTER_S
+    if (view := status.loadbalancers.get(subject)) is not None:
+        return is_counting or view.state == "unknown"
+    if any(override.target == subject for override in status.operator.overrides.values()):
+        return False
+    return is_counting or lacks_quorum(status)
 
 
 def _is_name_unknown(

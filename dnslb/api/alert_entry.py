@@ -60,4 +60,4 @@ class Entry(NamedTuple):
     is_shared: bool = False
     """Whether it applies to every member, although the daemon of only one raises it."""
     skips_hold_down: bool = False
-    """Whether it opens an incident at once, because the process may not outlast a hold-down."""
+    """Whether it opens an incident at once, because it already stands for recurring failures."""

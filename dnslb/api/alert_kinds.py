@@ -265,6 +265,12 @@ class Kind(StrEnum):
         "Fix the servers.",
         causes=(OUTAGE, NO_QUORUM_OF_AGENTS, AGENT_SUSPECT, DISAGREEMENTS), topic="health",
         notice="summary")
+    UNSTABLE = Entry("unstable", "unstable server", CRITICAL + WARNING, "other",
+        "A server [keeps failing and recovering](../guides/health-checks.md#unstable-servers). "
+        'It is critical, with the title "repeated outages", if a name has been completely down '
+        "three times in ten minutes.",
+        "Check the servers' load and logs. Drain an unstable server only if the others can carry "
+        "its traffic.", may_affect_clients=True, skips_hold_down=True)
     SITE_DOWN = Entry("site-down", "site down", WARNING, "site",
         "No address of a site is healthy.", "Check the site, and the agents' path to it.",
         causes=(OUTAGE,), topic="site")

@@ -29,6 +29,8 @@ def alert_title(kind: str, severity: str) -> str:
     """Return an alert's title, or the kind itself if it comes from a newer release."""
     if kind == Kind.OUTAGE and severity != "critical":
         return "endpoint failure"
+    if kind == Kind.UNSTABLE and severity == "critical":
+        return "repeated outages"
     return entry_of(kind).title
 
 

@@ -7,6 +7,7 @@ from itertools import islice
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_titles import alert_title
 from dnslb.api.text import join_limited, plural
 from dnslb.model.views.status import LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN
@@ -85,7 +86,7 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].down_families[0]} address"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
-            yield entry_of(alert.kind).title
+            yield alert_title(alert.kind, alert.severity)
     yield from _describe_new_names(status)
     yield from _describe_unconfirmed_failures(lbs)
 

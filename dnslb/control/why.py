@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from dnslb.api import messages
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
 from dnslb.api.text import join_limited
 from dnslb.control.failing_http_check_notes import failing_check_notes
@@ -81,11 +82,19 @@ def why_message(
     if zone is not None and (blockers := _describe_blockers(lb, zone)):
         message["blockers"] = blockers
     notes = [*_declaration_notes(status, lb), *shallow_check_notes(status, lb)]
+    notes += _instability_notes(status, lb)
     if notes := [*notes, *failing_check_notes(status, lb)]:
         message["notes"] = notes
     if message["provider"] and status.matching_names(lb.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(lb.name, message["provider"])
     return message
+
+
+def _instability_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
+    """Yield the counts of the name's repeated outages, and of its unstable servers' failures."""
+    for alert in (*status.attention, *status.unlisted_alerts):
+        if alert.kind == Kind.UNSTABLE and alert.facts and lb.name in alert.facts.affected_names:
+            yield alert.sentence
 
 
 def _declaration_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:

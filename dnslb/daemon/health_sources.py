@@ -15,19 +15,22 @@ from dnslb.control.metrics.families import CheckCounters, Counters
 from dnslb.daemon.alerting.endpoint_cert_alerts import CertificateExpiryAlerter
 from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerter
 from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerter
+from dnslb.daemon.alerting.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
 from dnslb.daemon.source_factory import LocalSource, make_prober, make_receiver, make_store_source
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, next_tick
 from dnslb.net.watchable import Watchable
-from dnslb.ports import Alerts, DeliverReport, MonitorListStore, ReportSource
+from dnslb.ports import Alerts, DeliverReport, MonitorListStore, Observable, ReportSource
 
 CHECKS_LATE = Kind.CHECKS_LATE
 CHECK_S_MAX = 5.0
+_PORTS_PER_STEP = 50
 REPORT_WAIT_S = 0.1
 """How long to wait for the other agents' reports after asking them to recheck an endpoint."""
 
@@ -95,6 +98,16 @@ class HealthSourceManager:
             self._start_or_stop_prober()
             task_status.started()
             await trio.sleep_forever()
+
+    async def report_unstable_servers(self, status: Observable[Status]) -> None:
+        """Keep the warnings about unstable servers up to date, until cancelled."""
+        alerter = UnstableServerAlerter(self._alerts, self._config.instance_id)
+        while True:
+            await trio.sleep_until(next_tick(UPDATE_INTERVAL_S))
+            histories = None if self._prober is None else self._prober.histories
+            for count, _ in enumerate(alerter.update(status.value, self._settings, histories)):
+                if count % _PORTS_PER_STEP == 0:
+                    await trio.lowlevel.checkpoint()
 
     def stop(self) -> None:
         if self._nursery is not None:

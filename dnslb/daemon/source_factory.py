@@ -9,6 +9,7 @@ from typing import Protocol
 
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import Counters
+from dnslb.daemon.alerting.unstable_servers import CheckHistories
 from dnslb.daemon.observe.logs import secret_file_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import Clock
@@ -47,6 +48,9 @@ class LocalSource(ReportSource, Protocol):
 
     @property
     def counts(self) -> CheckCounts: ...
+
+    @property
+    def histories(self) -> CheckHistories: ...
 
     @property
     def expiring_client_certificates(self) -> Mapping[str, float]: ...

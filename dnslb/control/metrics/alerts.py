@@ -11,7 +11,7 @@ from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import NO_FACTS, SEVERITIES, StatusAlert
+from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
 
 INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
 UPDATE_LABELS = ("id", "headline", "cause", "impact")
@@ -117,6 +117,13 @@ def namespace_alert_series(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str
         for alert in alerts
         if alert.severity != "info" and alert.facts and alert.facts.namespace
     )
+
+
+def unstable_series(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
+    """Return a series for each listed alert of the kind `unstable`, by severity and subject."""
+    return {
+        (a.severity, a.subject): 1 for a in alerts if a.kind == Kind.UNSTABLE and a.subject != MORE
+    }
 
 
 def _alert_subject(alert: StatusAlert) -> str:

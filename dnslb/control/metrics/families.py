@@ -23,6 +23,7 @@ from dnslb.control.metrics.alerts import (
     incident_series,
     namespace_alert_series,
     root_cause_counts,
+    unstable_series,
     update_series,
     worsened_series,
 )
@@ -611,6 +612,13 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Critical alerts and warnings about the names that one namespace declares; absent if none.",
         lambda s: namespace_alert_series(s.status.attention),
         labels=("namespace", "kind", "severity", "subject"),
+    ),
+    _gauge(
+        "dnslb_unstable",
+        "1 for each server that keeps failing (warning), and for each name that keeps going down "
+        "(critical); absent if none.",
+        lambda s: unstable_series(s.status.attention),
+        labels=("severity", "subject"),
     ),
     _gauge(
         "dnslb_incident",

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, HealthChange
 from dnslb.decide.health.damping import FlapDamper
+from dnslb.decide.health.recurrence import Recurrence
 from dnslb.decide.selection.candidates import AddressStates, resolve_address_states
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
@@ -66,6 +67,8 @@ class Balancer:
         self._replacements = Replacements(lb)
         self._outage_recovery = RecoveryTracker()
         self._failback = Failback()
+        self.recurrence: Recurrence | None = None
+        """The counts of recent failures; None while there are none, to save memory."""
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
         self._first_check_due_mono = math.inf
@@ -169,6 +172,7 @@ class Balancer:
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
         self.overrides.update(self.health, states.overrides, context.dns_addrs or ())
 
+        self._count_recurrence(context)
         self._failback.record_failures(self.health, context)
         history = self._update_history(context)
         if self.lb.policy.publishes_before_healthy and self._may_publish_early(context):
@@ -193,6 +197,18 @@ class Balancer:
         is_initializing = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.next_evaluation_mono = context.due_mono if context.due_mono < math.inf else None
         return EvaluationResult(inputs, states, changes, overall_state, is_initializing, is_overdue)
+
+    def _count_recurrence(self, context: EvaluationContext) -> None:
+        if context.is_new_name or not (self.recurrence or context.failures):
+            return
+        published = set(context.dns_addrs or ())
+        failures = context.outages.failures_of(self.lb.name)
+        withdrawn = failures.addresses.keys() - published if failures else ()
+        recurrence = self.recurrence or Recurrence()
+        recurrence.count_outages(self.health, self.excluded, withdrawn, context.now)
+        recurrence.count_failures(self.dampers, published, context.now)
+        context.schedule_evaluation(recurrence.due_mono)
+        self.recurrence = None if recurrence.is_empty else recurrence
 
     def _has_entered_service(self, context: EvaluationContext) -> bool:
         """Return whether an address has been healthy, and DNS can serve the name."""

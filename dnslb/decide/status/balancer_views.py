@@ -104,6 +104,7 @@ class BalancerPresenter:
         lb = balancer.lb
         health = balancer.health
         selection = balancer.choice
+        recurrence = balancer.recurrence
         votes = context.votes
         now = context.now
         candidates = _reported_candidates(balancer, result.states.candidates)
@@ -156,6 +157,8 @@ class BalancerPresenter:
             overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,
             flapping=_flap_counts(health, now) if balancer.has_flap_history else (),
+            repeated_outages=recurrence.repeated_outages if recurrence else None,
+            repeated_failures=recurrence.repeated_failures if recurrence else (),
         )
         self._collect_health_changes(health, result, votes)
         return view

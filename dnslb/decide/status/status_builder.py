@@ -221,6 +221,7 @@ class StatusBuilder:
             health_counts=self._health_counts(),
             has_lasting_leader=self._leadership.is_attended(now.mono),
             is_writer=is_writer,
+            started_mono=self._leadership.started_mono,
             is_state_loaded=self._store.is_loaded,
         )
         return self.latest_status

@@ -26,6 +26,7 @@ from dnslb.model.election.lease import Lease
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
 from dnslb.model.steering import SteeredView
+from dnslb.model.views.recurrence import RepeatedFailures, RepeatedOutages
 from dnslb.model.votes.health import Report, Verdict, VerdictState
 from dnslb.model.votes.recent_votes import RecentVotes
 
@@ -341,6 +342,10 @@ class LoadBalancerView:
     """The addresses that are flapping, each with its number of flaps."""
     recently_removed: tuple[str, ...] = ()
     """The addresses that are no longer listed, and were recently withdrawn or down."""
+    repeated_outages: RepeatedOutages | None = None
+    """Set while the name keeps going down."""
+    repeated_failures: tuple[RepeatedFailures, ...] = ()
+    """The addresses that keep failing and recovering."""
 
     @property
     def watched_ips(self) -> set[str]:
@@ -605,6 +610,8 @@ class Status:
 
     What it has found out stays its own to report meanwhile. Only the lease permits a write.
     """
+    started_mono: float = float("-inf")
+    """When this process started."""
     is_state_loaded: bool = True
     """False until the stored state has been read; `operator` is empty until then."""
     leader_seen_wall: float | None = None

@@ -265,7 +265,7 @@ groups:
           topk by (job, incident) (1,
           max by (job, incident, headline, cause, scope, instance, kind, title, subject) (
           job:dnslb_incident:described{severity="warning",
-          kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published",
+          kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published|unstable",
           kind!~"held-(first-contact|wildcard|configuration|drift)"}))
         labels: {severity: warning, headline: "", cause: "", scope: "", instance: ""}
         annotations:
@@ -365,6 +365,25 @@ groups:
             Any remaining endpoints carry all traffic. Drained endpoints do not count as down.
           runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
           manual: "docs/reference/alerts.md#degraded"
+
+      # A name's repeated outages are critical, and fire DnslbNeedsSomebody.
+      - alert: DnslbServerUnstable
+        expr: >-
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="warning", kind="unstable"}))
+        labels: {severity: warning, headline: "", cause: ""}
+        annotations:
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}The server
+            {{ $labels.subject }} is unstable ({{ $labels.job }}){{ end }}
+          description: >-
+            {{ if not $labels.headline }}It keeps failing and recovering, so some clients may get
+            errors. {{ end }}{{ $labels.cause }}
+          runbook: >-
+            Check the server's load and logs. If the other servers can carry its traffic, run
+            `dnslbctl drain ADDRESS`.
+          manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbKnowsNothing
         expr: >-

@@ -449,6 +449,7 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
         ("DnslbOutage", "outage", "www", "kind subject"),
         ("DnslbAllDown", "all-down", "www", "kind subject"),
         ("DnslbKnowsNothing", "unknown", "www", "kind subject"),
+        ("DnslbServerUnstable", "unstable", "192.0.2.1", "kind subject"),
         ("DnslbHolds", "held-withdrawal", "www", "kind subject"),
         ("DnslbAsks", "held-wildcard", "www", "kind subject"),
         ("DnslbDrift", "rival-writer", "www", "kind subject"),

@@ -9,6 +9,7 @@ from dnslb.advice.long_ttl import long_ttl
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.decide.status import explanations
+from dnslb.decide.status.alerts.repeated_outages import repeated_outage_alerts
 from dnslb.model.balancers.loadbalancer import LoadBalancer, share_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import LoadBalancerView, Severity, SiteView, StatusAlert
@@ -24,7 +25,12 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
         return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, next_step)]
     config_alerts = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
-    return [*config_alerts, *_health_alerts(view, settings), *_override_alerts(view, settings)]
+    return [
+        *config_alerts,
+        *_health_alerts(view, settings),
+        *repeated_outage_alerts(view),
+        *_override_alerts(view, settings),
+    ]
 
 
 def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:

@@ -27,6 +27,7 @@ from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.registry import CheckType, check_type_of
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S, Cadence
+from dnslb.sources.prober.scheduling.history import CheckHistory
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, Vote
 
 ProbeState = Literal["idle", "queued", "running", "overrun", "constant", "removed"]
@@ -138,6 +139,9 @@ class Probe:
     """The response time of the last check; None if there was no response."""
     status: int = 0
     """The HTTP status code of the last check if it passed; otherwise 0."""
+    history: CheckHistory = field(default_factory=CheckHistory)
+    is_slot_open: bool = False
+    """Whether a regular slot has come due, for which ``history`` has no result yet."""
 
     extra_check_at: float = NEVER
     """The earliest extra check that has been requested since a check last started."""
@@ -182,6 +186,7 @@ class Probe:
         check.stalled_s = stalled_s
         self.extra_check_at = NEVER
         self.second_at = self._overlapping_retry_at(now)
+        self.is_slot_open |= self.cadence.next_slot_at <= now + EARLY_TIMER_MARGIN_S
         return self.cadence.advance(now + EARLY_TIMER_MARGIN_S)
 
     def promote_second_check(self, second_check: Check, now: float) -> None:
@@ -209,6 +214,14 @@ class Probe:
         self.transition("end")
         self.check.deadline_at = self.second_at = NEVER
         self.check.handle = None
+
+    def add_to_history(self, *, has_passed: bool) -> None:
+        """Record a conclusive result. Call this before the vote gets it."""
+        if self.is_slot_open:
+            self.is_slot_open = False
+            self.history.record(has_failed=not has_passed, follows_pass=self.vote.state == "up")
+        elif has_passed and self.vote.state == "up-failing":
+            self.history.record_passed_retry()
 
     # ---------------------------------------------------------------------- the next check
 

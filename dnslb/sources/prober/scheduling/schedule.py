@@ -33,10 +33,12 @@ from itertools import islice
 from dnslb.model.balancers.auto_checks import is_page_check
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.views.recurrence import RecentChecks
 from dnslb.model.votes.health import DOWN, LONG_STALL_S, UP
 from dnslb.sources.prober.result import REFUSED, RETRY_RESULT, CheckResult, RunningCheck, timed_out
 from dnslb.sources.prober.scheduling.cadence import coalesced_phase, nth_phase
 from dnslb.sources.prober.scheduling.counts import ProberCounts
+from dnslb.sources.prober.scheduling.history import CheckHistory
 from dnslb.sources.prober.scheduling.limits import ConcurrencyLimiter, RateLimiter
 from dnslb.sources.prober.scheduling.probe import (
     EARLY_TIMER_MARGIN_S,
@@ -417,6 +419,8 @@ class CheckScheduler:
         monitor = probe.monitor
         was_down = vote.value == DOWN
         had_reason = vote.reason is not None
+        if result.healthy is not None:
+            probe.add_to_history(has_passed=result.healthy)
         vote.record_result(result, probe.check.started_at, now)
         probe.status = getattr(result, "status", 0)
         if result.healthy:
@@ -543,6 +547,21 @@ class CheckScheduler:
                 probe.request_check(now)
                 self._timers.set(probe, now)
             self.recheck(monitor, now)
+
+    # ---------------------------------------------------------------------- recent results
+
+    def intermittent_monitors(self) -> list[Monitor]:
+        """Return the monitors for which a scheduled check has recently failed after a pass."""
+        return [monitor for monitor, probe in self.probes.items() if probe.history.onset_bits]
+
+    def recent_checks(self, monitor: Monitor, count: int) -> RecentChecks:
+        """Return the counts for up to ``count`` of a monitor's latest scheduled checks."""
+        probe = self.probes.get(monitor)
+        return (probe.history if probe else CheckHistory()).latest(count)
+
+    def forget_checks(self, monitor: Monitor) -> None:
+        if probe := self.probes.get(monitor):
+            probe.history = CheckHistory()
 
     # ------------------------------------------------------------------------------ stalls
 

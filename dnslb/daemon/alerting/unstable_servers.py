@@ -1,0 +1,159 @@
+"""Raises one warning per server that keeps failing some of its checks, or keeps going down.
+
+The evidence is the built-in agent's counts of its checks, and the controller's counts of the votes.
+Every member judges by itself, so a new leader continues the warning.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from dnslb.alerts.check_error_rates import ErrorRate, high_error_rates
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import endpoint_name, join_limited
+from dnslb.decide.selection.overrides import find_override
+from dnslb.decide.status.explanations import format_time
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.recurrence import RecentChecks, RepeatedFailures
+from dnslb.model.views.status import AlertFacts, Status
+from dnslb.ports import Alerts
+
+UPDATE_INTERVAL_S = 5.0
+SERVERS_MAX = 20
+"""Limits the messages when an agent's own network makes every server look unstable."""
+
+
+class CheckHistories(Protocol):
+    """The built-in agent's recent results."""
+
+    def intermittent_monitors(self) -> list[Monitor]: ...
+
+    def recent_checks(self, monitor: Monitor, count: int) -> RecentChecks: ...
+
+    def forget_checks(self, monitor: Monitor) -> None: ...
+
+
+class _Use(NamedTuple):
+    """An endpoint without an override."""
+
+    name: str
+    address: str
+
+
+@dataclass(slots=True)
+class _Evidence:
+    """What shows that one server is unstable."""
+
+    names: set[str] = field(default_factory=set)
+    error_rates: list[ErrorRate] = field(default_factory=list)
+    failures: list[RepeatedFailures] = field(default_factory=list)
+
+
+class UnstableServerAlerter:
+    """Keeps the warnings of the kind `unstable` up to date. ``agent`` is the built-in agent."""
+
+    def __init__(self, alerts: Alerts, agent: str) -> None:
+        self._alerts = alerts
+        self._agent = agent
+        self._reported: Collection[str] = ()
+
+    def update(
+        self, status: Status, settings: Settings, histories: CheckHistories | None
+    ) -> Iterator[None]:
+        """Judge the servers, and yield often. Call this every `UPDATE_INTERVAL_S`."""
+        by_server: dict[str, _Evidence] = defaultdict(_Evidence)
+        for view in status.loadbalancers.values():
+            for failures in view.repeated_failures:
+                by_server[failures.address].names.add(view.name)
+                by_server[failures.address].failures.append(failures)
+        if histories is not None:
+            for monitors in _suspect_ports(histories, settings):
+                for use, rate in self._judge_port(monitors, status, settings, histories):
+                    by_server[use.address].names.add(use.name)
+                    by_server[use.address].error_rates.append(rate)
+                yield
+        servers = sorted(by_server, key=lambda a: (a not in self._reported, a))[:SERVERS_MAX]
+        for address in set(self._reported).difference(servers):
+            self._alerts.clear(Kind.UNSTABLE, address)
+        self._reported = servers
+        for address in servers:
+            self._raise_alert(address, by_server[address], status, settings)
+
+    def _judge_port(
+        self, monitors: list[Monitor], status: Status, settings: Settings, histories: CheckHistories
+    ) -> Iterator[tuple[_Use, ErrorRate]]:
+        """Yield the endpoints whose checks fail too often, if they are or were in DNS."""
+        if not high_error_rates(monitors, histories.recent_checks, is_reported=True):
+            return  # Occasional errors are common, and finding the endpoints costs more.
+        uses_by_monitor = {monitor: [*_uses(monitor, status, settings)] for monitor in monitors}
+        for monitor, uses in uses_by_monitor.items():
+            if not uses:  # A server that returns from maintenance starts afresh.
+                histories.forget_checks(monitor)
+        addresses = {use.address for uses in uses_by_monitor.values() for use in uses}
+        is_reported = not addresses.isdisjoint(self._reported)
+        for rate in high_error_rates(monitors, histories.recent_checks, is_reported=is_reported):
+            for use in (use for monitor in rate.monitors for use in uses_by_monitor[monitor]):
+                view = status.loadbalancers[use.name]
+                # An address that has flapped may be out of DNS for just this reason.
+                is_in_use = use.address in (*(view.published or ()), *dict(view.flapping))
+                if is_in_use or use.address in self._reported:
+                    yield use, rate
+
+    def _raise_alert(
+        self, address: str, evidence: _Evidence, status: Status, settings: Settings
+    ) -> None:
+        names = sorted(evidence.names)
+        server = endpoint_name(address)
+        counts = ", and ".join(self._describe_counts(evidence, settings))
+        text = f"{server} is unstable in {join_limited(names, 3)}: {counts}"
+        next_step = (
+            "check the server's load and logs; if the other servers can carry its traffic, run "
+            f"dnslbctl drain {server}"
+        )
+        # The page for a name's repeated outages covers the warnings about its servers.
+        paged_names = [name for name in names if status.loadbalancers[name].repeated_outages]
+        facts = AlertFacts(
+            name=names[0],
+            affected_names=tuple(names),
+            causes=tuple((Kind.UNSTABLE, name) for name in paged_names),
+        )
+        self._alerts.put("warning", Kind.UNSTABLE, address, text, next_step, facts)
+
+    def _describe_counts(self, evidence: _Evidence, settings: Settings) -> Iterator[str]:
+        if evidence.error_rates:
+            rate = max(evidence.error_rates, key=lambda rate: rate.failed)
+            yield (
+                f"{rate.failed} of the last {rate.total} {rate.monitors[0].protocol} checks by "
+                f"agent {self._agent} failed"
+            )
+        if evidence.failures:
+            failures = max(evidence.failures, key=lambda failures: failures.failure_count)
+            agents = settings.agents
+            voter = f"agent {agents[0]}" if len(agents) == 1 else "a majority of the agents"
+            yield (
+                f"{voter} has voted it down {failures.failure_count} times since "
+                f"{format_time(failures.since_wall)}"
+            )
+
+
+def _suspect_ports(histories: CheckHistories, settings: Settings) -> Iterator[list[Monitor]]:
+    """Yield all checks of each address, port and protocol for which one has recently failed."""
+    ports = dict.fromkeys((m.host, m.port, m.protocol) for m in histories.intermittent_monitors())
+    for host, port, protocol in ports:
+        on_port = settings.monitors.by_host_port.get((host, port), ())
+        if monitors := [monitor for monitor in on_port if monitor.protocol == protocol]:
+            yield monitors
+
+
+def _uses(monitor: Monitor, status: Status, settings: Settings) -> Iterator[_Use]:
+    """Yield a check's endpoints, except those that are overridden or cordoned."""
+    for lb in settings.loadbalancers_by_monitor.get(monitor, ()):
+        for endpoint in lb.endpoints if lb.name in status.loadbalancers else ():
+            if endpoint.monitor != monitor or endpoint.address in dict(lb.cordoned):
+                continue
+            if find_override(status.operator, lb.name, endpoint) is None:
+                yield _Use(lb.name, endpoint.address)

@@ -1,0 +1,181 @@
+"""Counts how often a name goes down, and how often each of its addresses fails.
+
+The counts follow the votes, whatever `down-after` is. They lead only to alerts, because withdrawing
+more servers would worsen an overload. Every member keeps them, in memory only.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+
+from dnslb.decide.health.addresses import BalancerHealth
+from dnslb.decide.health.damping import FlapDamper
+from dnslb.model.current_time import Now
+from dnslb.model.views.recurrence import STABLE_AFTER_S, RepeatedFailures, RepeatedOutages
+
+OUTAGES_MIN = 3
+OUTAGE_WINDOW_S = 600.0
+"""A name keeps going down once it has had `OUTAGES_MIN` total outages within this time."""
+FAILURE_WINDOW_S = 900.0
+LASTING_FAILURES_MIN = 4
+"""An address keeps failing after this many lasting failures: more than two reboots and a deploy."""
+FAILURES_MIN = 6
+"""The same for failures of any length. An error rate of 2% causes a brief one now and then."""
+LASTING_FAILURE_S = 3.0
+
+
+@dataclass(slots=True)
+class _Failure:
+    """One failure of an address, or one total outage of a name."""
+
+    began: Now
+    was_published: bool = True
+    ended_mono: float = math.inf
+
+    def duration_s(self, now: Now) -> float:
+        return min(self.ended_mono, now.mono) - self.began.mono
+
+
+@dataclass(slots=True)
+class _Series:
+    """The recent failures of one address or name."""
+
+    window_s: float
+    failures: list[_Failure] = field(default_factory=list)
+    """The latest ones within ``window_s`` of the last, oldest first."""
+    count: int = 0
+    """Their number. Once they recur, it also has those that have left the window since."""
+    since_wall: float = 0.0
+    """When the first one in ``count`` began."""
+    is_recurring: bool = False
+
+    @property
+    def is_failing(self) -> bool:
+        return bool(self.failures) and self.failures[-1].ended_mono == math.inf
+
+    @property
+    def stable_mono(self) -> float:
+        """When the failures count as having stopped, unless another one begins."""
+        return self.failures[-1].began.mono + STABLE_AFTER_S if self.failures else -math.inf
+
+    def begin(self, failure: _Failure) -> None:
+        oldest_mono = failure.began.mono - self.window_s
+        recent = [earlier for earlier in self.failures if earlier.began.mono >= oldest_mono]
+        self.failures = [*recent, failure][-FAILURES_MIN:]
+        if self.is_recurring:
+            self.count += 1
+        else:
+            self.count = len(self.failures)
+            self.since_wall = self.failures[0].began.wall
+
+    def end(self, now: Now) -> None:
+        if self.is_failing:
+            self.failures[-1].ended_mono = now.mono
+
+    def expire(self, now: Now) -> None:
+        """Forget failures that have stopped recurring, except one that still lasts."""
+        if now.mono >= self.stable_mono:
+            self.is_recurring = False
+            self.failures = self.failures[-1:] if self.is_failing else []
+
+
+class Recurrence:
+    """The recent failures in one load balancer. Unknown health neither begins nor ends one."""
+
+    def __init__(self) -> None:
+        self._outages = _Series(OUTAGE_WINDOW_S)
+        self._withdrawn_address = ""
+        self._series_by_address: dict[str, _Series] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._outages.failures or self._series_by_address)
+
+    @property
+    def due_mono(self) -> float:
+        """When a result next changes without a vote."""
+        all_series = (self._outages, *self._series_by_address.values())
+        return min((s.stable_mono for s in all_series if s.is_recurring), default=math.inf)
+
+    @property
+    def repeated_outages(self) -> RepeatedOutages | None:
+        outages = self._outages
+        if not outages.is_recurring:
+            return None
+        return RepeatedOutages(outages.count, outages.since_wall, self._withdrawn_address)
+
+    @property
+    def repeated_failures(self) -> tuple[RepeatedFailures, ...]:
+        return tuple(
+            RepeatedFailures(address, series.count, series.since_wall)
+            for address, series in self._series_by_address.items()
+            if series.is_recurring
+        )
+
+    def count_outages(
+        self,
+        health: BalancerHealth,
+        excluded: Collection[str],
+        withdrawn: Collection[str],
+        now: Now,
+    ) -> None:
+        """Record whether all addresses are down, apart from the ``excluded`` ones.
+
+        ``withdrawn`` has the addresses that are out of DNS because they failed recently.
+        """
+        outages = self._outages
+        outages.expire(now)
+        if not outages.failures:
+            self._withdrawn_address = ""
+        states = {d.state for address, d in health.dampers.items() if address not in excluded}
+        if "up" in states:
+            outages.end(now)
+        elif states == {"down"} and not outages.is_failing:
+            outages.begin(_Failure(now))
+            outages.is_recurring = outages.count >= OUTAGES_MIN
+            if address := _earlier_failure(health, withdrawn, now):
+                self._withdrawn_address = address
+
+    def count_failures(
+        self, dampers: Mapping[str, FlapDamper], published: Collection[str], now: Now
+    ) -> None:
+        """Record which addresses are down. An override makes an address's failures planned."""
+        old_series_by_address = self._series_by_address
+        self._series_by_address = {}
+        for address, damper in dampers.items():
+            series = old_series_by_address.get(address)
+            is_down = damper.state == "down" and not damper.planned_failure
+            if damper.is_overridden or not (series or is_down):
+                continue
+            series = series or _Series(FAILURE_WINDOW_S)
+            series.expire(now)
+            if damper.state == "up":
+                series.end(now)
+            elif is_down and not series.is_failing:
+                series.begin(_Failure(now, was_published=address in published))
+            series.is_recurring |= _keeps_failing(series.failures, now)
+            if series.failures:
+                self._series_by_address[address] = series
+
+
+def _keeps_failing(failures: Collection[_Failure], now: Now) -> bool:
+    if not any(failure.was_published for failure in failures):
+        return False
+    lasting_count = sum(failure.duration_s(now) >= LASTING_FAILURE_S for failure in failures)
+    return lasting_count >= LASTING_FAILURES_MIN or len(failures) >= FAILURES_MIN
+
+
+def _earlier_failure(health: BalancerHealth, withdrawn: Collection[str], now: Now) -> str | None:
+    """Return the ``withdrawn`` address that failed first, if that was clearly before ``now``.
+
+    The checks find addresses that fail together up to an interval apart.
+    """
+    gap_s = 1.0 + max(endpoint.monitor.interval_s for endpoint in health.lb.endpoints)
+    since_by_address = {
+        address: damper.since_mono
+        for address, damper in health.dampers.items()
+        if address in withdrawn and damper.since_mono + gap_s < now.mono
+    }
+    return min(since_by_address, key=since_by_address.__getitem__, default=None)

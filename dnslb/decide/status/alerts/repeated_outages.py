@@ -1,0 +1,28 @@
+"""Builds the critical alert for a name that keeps going down, however briefly."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import endpoint_name
+from dnslb.decide.status.explanations import format_time
+from dnslb.model.views.status import AlertFacts, LoadBalancerView, StatusAlert
+
+
+def repeated_outage_alerts(view: LoadBalancerView) -> Iterator[StatusAlert]:
+    """Yield the alert if the name's total outages recur. It also fires between them."""
+    if (outages := view.repeated_outages) is None:
+        return
+    name = view.name
+    text = (
+        f"{name} has been completely down {outages.outage_count} times since "
+        f"{format_time(outages.since_wall)}"
+    )
+    remedy = f"find out why its servers keep failing, starting with dnslbctl why {name}"
+    if server := endpoint_name(outages.withdrawn_address):
+        text += f". Overload is a likely cause, because it went down after {server} was withdrawn"
+        remedy = f"repair {server}, add capacity or reduce the load"
+    next_step = f"{remedy}; the alert ends after ten minutes without a new outage"
+    facts = AlertFacts(name=name, affected_names=(name,))
+    yield StatusAlert.new("critical", Kind.UNSTABLE, name, text, next_step, facts)
