@@ -14,15 +14,17 @@ from dnslb.config.help_page_format import format_option
 from dnslb.config.reference import (
     flag_sections,
     help_lines,
-    render_discover_table,
-    render_flag_tables,
-    render_loadbalancer_table,
 )
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.toml import FromFile, TomlDocument
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
+from tests.config.reference_tables import (
+    render_discover_table,
+    render_flag_tables,
+    render_loadbalancer_table,
+)
 
 REPO_ROOT = Path(__file__).resolve().parents[2]
 REFERENCE_PAGE = REPO_ROOT / "docs" / "reference" / "configuration.md"

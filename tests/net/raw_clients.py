@@ -10,7 +10,7 @@ import h11
 import trio
 import trio.testing
 
-from dnslb.net.http.messages import HttpError, Response, ServerRequest
+from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.listeners import PeerIdentity
@@ -93,7 +93,8 @@ class HttpServerHarness:
             case "/flood":
                 return Response(200, self._endless_chunks(), "application/octet-stream")
             case "/events":
-                return Response.event_stream(self._stream_events(request), heartbeat_s=5)
+                events = self._stream_events(request)
+                return Response(200, events, SSE_TYPE, heartbeat=b":\n\n", heartbeat_s=5)
             case "/three":
                 return Response(200, self._three_chunks(), "text/plain")
             case "/raises-in-stream":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -18,6 +17,7 @@ from dnslb.advice.check_failures import (
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
 from dnslb.cli.check.http_diagnosis import diagnose, fetch_accepted_response, to_passing_check
 from dnslb.cli.check.shallow_check_warnings import find_check_warnings
+from dnslb.config.syntax.toml_values import toml_value
 from dnslb.model.balancers.auto_checks import (
     PAGE_S,
     DetectionResult,
@@ -287,7 +287,7 @@ async def _server_name_advice(
     advice = f'set host-header = "{host}"'
     if monitor.port != HTTP_PORTS["https"]:
         return f"; {advice}"
-    path = json.dumps(monitor.path or DEFAULT_PATH)
+    path = toml_value(monitor.path or DEFAULT_PATH)
     return (
         f'; to send the right host name, either write the endpoint as "{monitor.host}" and set '
         f"path = {path}, or {advice}"

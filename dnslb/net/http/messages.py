@@ -111,11 +111,6 @@ class Response:
         """Return a response with one line of plain text."""
         return cls(status, sentence.encode() + b"\n", TEXT, headers)
 
-    @classmethod
-    def event_stream(cls, body: AsyncIterator[bytes], *, heartbeat_s: float) -> Response:
-        """Return a server-sent event stream with comments as heartbeats (HTML standard, 9.2.7)."""
-        return cls(200, body, SSE_TYPE, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
-
 
 Handler = Callable[[ServerRequest], Awaitable[Response]]
 """Handles one request.

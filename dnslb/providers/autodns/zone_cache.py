@@ -74,11 +74,6 @@ class ZoneCache:
         self._is_watching = False
         self._routine_budget = RoutineCallBudget(HALF_RATE_LIMITS)
 
-    @property
-    def unconfirmed_count(self) -> int:
-        """The number of zones that were written but not yet read back."""
-        return len(self._unconfirmed_writes)
-
     # --------------------------------------------------------------------------- what is known
 
     def snapshot_for_write(

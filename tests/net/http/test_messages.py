@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
 import pytest
 
 from dnslb.net.http.messages import (
@@ -102,15 +100,6 @@ def test_unregistered_status_has_empty_reason_phrase() -> None:
 
 def test_error_without_message_uses_reason_phrase() -> None:
     assert str(HttpError(404)) == "Not Found"
-
-
-async def test_events_have_heartbeats() -> None:
-    async def ticks() -> AsyncIterator[bytes]:
-        yield b"data: tick\n\n"
-
-    response = Response.event_stream(ticks(), heartbeat_s=2)
-    assert (response.heartbeat, response.heartbeat_s) == (b":\n\n", 2)
-    assert response.content_type == "text/event-stream"
 
 
 # --------------------------------------------------------------------------------------- routes

@@ -113,8 +113,13 @@ class MultiZoneHarness:
             for request in self.api.requests
         ]
 
+    @property
+    def unconfirmed_zone_count(self) -> int:
+        """The number of zones with an accepted change that was not yet read back."""
+        return len(self.provider._zone_cache._unconfirmed_writes)
+
     async def wait_confirmed(self) -> None:
-        while self.provider.unconfirmed_zone_count:  # noqa: ASYNC110 - the provider has no event
+        while self.unconfirmed_zone_count:  # noqa: ASYNC110 - the provider has no event
             await trio.sleep(0.1)
 
 
@@ -215,7 +220,7 @@ async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
     results_by_zone = await multi_zone_harness.write()
     assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
     assert len(results_by_zone) == 5
-    assert multi_zone_harness.provider.unconfirmed_zone_count == 0
+    assert multi_zone_harness.unconfirmed_zone_count == 0
 
 
 async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
@@ -305,7 +310,7 @@ async def test_a_zone_that_was_written_is_read_before_it_is_written_again(
     await multi_zone_harness.write()
     multi_zone_harness.api.requests.clear()
     for zone in multi_zone_harness.zones[:2]:
-        assert multi_zone_harness.provider.unconfirmed_zone_count
+        assert multi_zone_harness.unconfirmed_zone_count
         with pytest.raises(ProviderConflict):
             await multi_zone_harness.provider.prepare(multi_zone_harness.plan(zone, UP_IP), TOKEN)
     assert set(multi_zone_harness.calls) == {"GET"}
@@ -404,7 +409,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(
         for scope in scopes:
             scope.cancel()
     assert len(results_by_zone) == 5
-    assert multi_zone_harness.provider.unconfirmed_zone_count == 0
+    assert multi_zone_harness.unconfirmed_zone_count == 0
 
 
 @pytest.mark.parametrize("cancel_after_s", [0.01, 1.0], ids=["before-request", "during-request"])
