@@ -158,7 +158,7 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier.collect_incidents(20, should_deliver=False)
     (notification,) = notifier.log.due_messages(notifier.sim.now)
     assert notification.alerts[0].severity == "critical"
-    assert notification.alerts[0].sentence.startswith(f"{WWW} is down")
+    assert f" failing. {WWW} is down" in notification.alerts[0].sentence
 
 
 @pytest.mark.slow
@@ -653,7 +653,7 @@ def test_outage_that_began_as_a_warning_reminds_only_of_that_once_the_name_recov
     assert payload["text"].startswith("reminder: warning: endpoint failure (")
     assert f"{WWW} is down" not in payload["text"]
     (incident,) = notifier.log.incidents
-    assert incident.summary.startswith(f"{WWW} is down")  # The resolution repeats this.
+    assert f" failing. {WWW} is down" in incident.summary  # The resolution repeats this.
 
     # The open incident must not absorb the next outage.
     notifier.sim.vote_all({B: "down"})

@@ -16,6 +16,7 @@ from typing import Protocol
 import trio
 
 from dnslb.alerts.hold_down import SAMPLE_S
+from dnslb.alerts.incident_events import IncidentEventLogger
 from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.problems import Problem, problem_inputs, problems_by_key
 from dnslb.alerts.recovery import may_still_be_true
@@ -95,6 +96,7 @@ class AlertNotifier:
         self._local_store = local_store
         self._alerts = alerts
         self._on_change = on_change
+        self._incident_events = IncidentEventLogger(record_event)
         self.open_incidents: tuple[OpenIncident, ...] = ()
         """The open incidents as the status lists them, the most severe first."""
         self.tracker = IncidentTracker(
@@ -232,12 +234,21 @@ class AlertNotifier:
 
     def _list_open_incidents(self) -> None:
         incidents = [
-            OpenIncident(i.id, i.severity, i.title, i.since_wall, i.ended_wall or None)
+            OpenIncident(
+                i.id,
+                i.severity,
+                i.title,
+                i.since_wall,
+                i.ended_wall or None,
+                i.summary,
+                i.affects_clients if isinstance(i.affects_clients, bool) else None,
+            )
             for _, i in self.tracker.open_incidents()
         ]
         incidents.sort(key=lambda incident: SEVERITIES.index(incident.severity))
         if tuple(incidents) != self.open_incidents:
             self.open_incidents = tuple(incidents)
+            self._incident_events.observe(incidents)
             self._on_change()
 
     def _wake(self) -> None:
