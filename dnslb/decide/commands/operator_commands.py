@@ -21,6 +21,7 @@ from dnslb.decide.commands.context import (
 )
 from dnslb.decide.commands.override_commands import clear_overrides, set_overrides
 from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.decide.health.claimed_names import claimed_names
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
@@ -278,6 +279,11 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
         return _release_name(command, context, now)
     change = RecordFacts(removed={"reservations": (name,)})
     text = f"no longer reserved for the namespace {reservation.namespace}"
+    claims = [lb for lb in claimed_names(context.settings) if plain_name(lb.name) == name]
+    if claims and not command.delete:
+        # As when the reservation expires, the records stay ours, so a failover needs no approval.
+        successor = f"the namespace {claims[0].namespace} can now take over its records"
+        return AcceptedCommand((change,), f"{name} is {text}; {successor}")
     owned_names = {key.name for key in context.own_rrsets} - context.balancers.keys()
     is_refused = command.delete and name in context.settings.dns_names
     if not (is_refused or context.resolve_names(name, owned_names)):

@@ -16,6 +16,7 @@ from dnslb.model.balancers.discovered_names import (
     Declaration,
     decode_declarations,
     expand_name,
+    source_id,
     table_of,
 )
 from dnslb.model.balancers.limits import ENDPOINTS_MAX, ETCD_ENDPOINTS_MAX
@@ -51,10 +52,11 @@ def _claimed_loadbalancers(
     for key in sorted(key for key in targets if key.startswith(CLAIMED)):
         name = key.removeprefix(CLAIMED)
         table = table_of(name, settings.name_tables)
-        claims = decode_declarations(targets[key])
         for template in table.templates if table else ():
             lb_name = name + template.name.removeprefix(plain_name(template.name))
-            if lb_name in settings.by_name:
+            ids = {source_id(source.place) for source in template.sources}
+            claims = [claim for claim in decode_declarations(targets[key]) if claim.source in ids]
+            if not claims or lb_name in settings.by_name:
                 continue
             declarations = [_claim_for(value, claims) for value in sorted(get_published(lb_name))]
             for lb in expand_name(name, [template], declarations):
@@ -73,11 +75,16 @@ def _claim_for(value: str, claims: Sequence[Declaration]) -> Declaration:
     return claims[0]._replace(targets=(target._replace(host=value, address=""),))
 
 
+def claimed_names(settings: Settings) -> list[LoadBalancer]:
+    """Return the load balancers that `with_claimed_names` has added."""
+    return [lb for lb in settings.lingering if not lb.table]
+
+
 def failed_claimed_names(settings: Settings, votes: VoteTally) -> dict[str, LoadBalancer]:
     """Return the claimed names whose addresses in DNS are all down."""
     index_of = votes.details.monitors.index_of
     failed = {}
-    for lb in (lb for lb in settings.lingering if not lb.table):
+    for lb in claimed_names(settings):
         indexes = [index_of.get(endpoint.monitor) for endpoint in lb.endpoints]
         if indexes and all(index is not None and votes.states[index] == DOWN for index in indexes):
             failed[lb.name] = lb
