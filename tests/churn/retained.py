@@ -1,0 +1,68 @@
+"""Counts what dnslb retains under churn: ``python -m tests.churn.retained MEMBERS ROUNDS SECONDS``.
+
+The output is JSON, with the counts after half of the rounds and after all of them.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import sys
+import tempfile
+from collections import Counter, deque
+from collections.abc import Iterator
+from pathlib import Path
+from types import ModuleType
+
+from tests.churn.simulated import run_simulated_churn
+from tests.churn.workload import Churn
+
+_CONTAINER_TYPES = (dict, list, set, frozenset, deque, tuple)
+
+
+def count_retained() -> Counter[str]:
+    """Count dnslb's objects by class, and the entries of its containers by their attribute."""
+    counts: Counter[str] = Counter()
+    gc.collect()
+    for owner in gc.get_objects():
+        is_module = isinstance(owner, ModuleType)
+        module = owner.__name__ if is_module else str(type(owner).__module__)
+        if not module.startswith(("dnslb", "pysyncobj", "trio")):
+            continue
+        label = module if is_module else type(owner).__name__
+        counts[label] += 1
+        for name, value in _attributes(owner):
+            if isinstance(value, _CONTAINER_TYPES):
+                counts[f"{label}.{name}"] += _entry_count(value)
+            elif hasattr(type(value), "cache_info"):
+                counts[f"cache of {value.__name__}"] = value.cache_info().currsize
+    return counts
+
+
+def _attributes(owner: object) -> Iterator[tuple[str, object]]:
+    yield from [*getattr(owner, "__dict__", {}).items()]
+    for owner_class in type(owner).__mro__:
+        for name in vars(owner_class).get("__slots__", ()):
+            yield name, getattr(owner, name, None)
+
+
+def _entry_count(container: dict | list | set | frozenset | deque | tuple) -> int:
+    values = container.values() if isinstance(container, dict) else ()
+    return len(container) + sum(len(v) for v in values if type(v) in (dict, list, set, deque))
+
+
+def main() -> None:
+    member_count, round_count, round_s = map(int, sys.argv[1:])
+    samples = []
+
+    def on_round(churn: Churn) -> None:
+        if churn.round in (round_count // 2, round_count):
+            samples.append(count_retained())
+
+    with tempfile.TemporaryDirectory() as name:
+        run_simulated_churn(Path(name), member_count, round_count, round_s, interval_s=5, on_round=on_round)
+    print(json.dumps(samples))
+
+
+if __name__ == "__main__":
+    main()
