@@ -64,6 +64,7 @@ from dnslb.providers.bind.reader import (
     read_by_axfr,
     with_checkpoints,
 )
+from dnslb.providers.bind.recent_readings import NAMES_MIN
 from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
@@ -197,32 +198,54 @@ class Rfc2136Provider(
 
         ``scan`` is ignored, because the fastest method is also the cheapest for the server.
         """
-        alias_names = cname_names(configured)
+        poller = self._soa_poller
         async with self._client.guard_server_switch():
-            cached_records = self._soa_poller.pop_cached_records(zone, names)
-            results = cached_records or await self._read_records(zone, names, alias_names)
-            rrsets = {}
-            cnames = {}
-            errors_by_name = {}
-            async for name in with_checkpoints(names):
-                if reason := results.other_zone_message(name):
-                    errors_by_name[name] = reason
-                elif alias := results.alias_result(name):
-                    cnames[name] = alias.target
-                    if not alias.is_from_dname:
-                        key = RRsetKey(name, CNAME)
-                        rrsets[key] = RRset(key, alias.alias.ttl, (normalize_target(alias.target),))
-                for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
-                    wire_rrset = results.records(*key)
-                    if wire_rrset.rdatas:
-                        values = (str(ipaddress.ip_address(rdata)) for rdata in wire_rrset.rdatas)
-                        rrsets[key] = RRset(key, wire_rrset.ttl, tuple(sorted(values)))
-            conflicts = await find_cname_conflicts(self._reader, zone, alias_names, results)
-            blocked_names = (cnames.keys() - alias_names) | errors_by_name.keys() | conflicts.keys()
-            own_keys = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
-            blockers_by_key = await self._find_denials(zone, own_keys)
-            absent_names = names.difference(cnames, errors_by_name, (key.name for key in rrsets))
-            wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
+            if (cached_records := poller.pop_cached_records(zone, names)) is not None:
+                return await self._interpret(zone, cached_records, configured)
+            # Do not poll CNAME names: an SOA query for one returns the CNAME, without the serial.
+            await poller.record_baseline(zone, names - cname_names(configured))
+            if len(names) >= NAMES_MIN:
+                await poller.poll_now(zone)
+            recent = poller.recent_reading(zone)
+            known_rrsets = recent.begin_read(names, configured, self._clock.now().mono)
+            if self._signing_monitor.blocker_for_zone(zone) is not None:
+                known_rrsets = {}  # It blocks every name.
+            known_names = {key.name for key in known_rrsets}
+            records = await self._read_records(zone, names - known_names)
+            other_keys = frozenset(key for key in configured if key.name not in known_names)
+            reading = await self._interpret(zone, records, other_keys)
+        reading = replace(reading, names=names, rrsets={**known_rrsets, **reading.rrsets})
+        recent.store(reading, configured)
+        return reading
+
+    async def _interpret(
+        self, zone: str, results: ObservedRecords, configured: frozenset[RRsetKey]
+    ) -> ZoneReading:
+        """Turn query results into a reading, and find what keeps dnslb from writing its names."""
+        names = frozenset(results.rtypes)
+        alias_names = cname_names(configured)
+        rrsets = {}
+        cnames = {}
+        errors_by_name = {}
+        async for name in with_checkpoints(names):
+            if reason := results.other_zone_message(name):
+                errors_by_name[name] = reason
+            elif alias := results.alias_result(name):
+                cnames[name] = alias.target
+                if not alias.is_from_dname:
+                    key = RRsetKey(name, CNAME)
+                    rrsets[key] = RRset(key, alias.alias.ttl, (normalize_target(alias.target),))
+            for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
+                wire_rrset = results.records(*key)
+                if wire_rrset.rdatas:
+                    values = (str(ipaddress.ip_address(rdata)) for rdata in wire_rrset.rdatas)
+                    rrsets[key] = RRset(key, wire_rrset.ttl, tuple(sorted(values)))
+        conflicts = await find_cname_conflicts(self._reader, zone, alias_names, results)
+        blocked_names = (cnames.keys() - alias_names) | errors_by_name.keys() | conflicts.keys()
+        own_keys = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
+        blockers_by_key = await self._find_denials(zone, own_keys)
+        absent_names = names.difference(cnames, errors_by_name, (key.name for key in rrsets))
+        wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
         if (signing_blocker := self._signing_monitor.blocker_for_zone(zone)) is not None:
             blockers_by_key = block_names(names, signing_blocker) | blockers_by_key
         cached_reasons_by_name = self._names_in_other_zones.setdefault(zone, {})
@@ -272,11 +295,7 @@ class Rfc2136Provider(
             )
         return {key: blocker for key, blocker in self._denials.get(zone, {}).items() if key in keys}
 
-    async def _read_records(
-        self, zone: str, names: frozenset[str], alias_names: frozenset[str]
-    ) -> ObservedRecords:
-        # Do not poll the CNAME names: an SOA query for one returns the CNAME, without the serial.
-        await self._soa_poller.record_baseline(zone, names - alias_names)
+    async def _read_records(self, zone: str, names: frozenset[str]) -> ObservedRecords:
         rtypes_by_name = dict.fromkeys(sorted(names), ADDRESS_TYPES)
         observed_records = await self._read_by_transfer(zone, rtypes_by_name)
         if observed_records is None:
@@ -324,6 +343,7 @@ class Rfc2136Provider(
                 # The name belongs to another zone. BIND would accept the update, but keep answering
                 # queries from that other zone.
                 raise ProviderRefusal(reason)
+        self._soa_poller.recent_reading(plan.zone).note_write(c.key.name for c in plan.changes)
         prepared_update = PreparedUpdate(self._client, self.fence, plan, token)
         await prepared_update.prepare()
         return prepared_update

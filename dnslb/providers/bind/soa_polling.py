@@ -31,10 +31,13 @@ from dnslb.net.dns.wire import (
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.reader import ObservedRecords
+from dnslb.providers.bind.recent_readings import RecentReading
 
 ROUND_S = 2.0
 """The polling interval for each zone. It gets longer if there are very many zones."""
 QUERIES_PER_S = 200
+NAME_POLLS_PER_ROUND = 20
+"""How many names are polled in addition to one per zone, to notice that they changed zones."""
 POLL_DEFERRAL_S = 0.1
 POLL_DEFERRALS_MAX = 20
 """How many times in a row a batch of SOA polls may be postponed, to let waiting updates
@@ -110,6 +113,8 @@ class WatchedZone:
     """Throttles the rereads that are triggered by errors or by a name moving to another zone."""
     cached_records: _CachedRecords | None = None
     """Records cached for the next read; cleared as soon as the zone may have changed."""
+    recent_reading: RecentReading = field(default_factory=RecentReading)
+    """Replaced with an empty one as soon as the zone may have changed."""
 
     def record_poll(self, name: str, soa_result: SoaPollResult, done_count: int, now: int) -> None:
         """Process the result of polling ``name``, and flag the zone if it changed externally.
@@ -203,6 +208,21 @@ class SoaPoller:
         if self._change_listener is not None and poll.zone_state.serial is None:
             await self._poll_changed_zones([poll])
 
+    def recent_reading(self, zone: str) -> RecentReading:
+        """Return the zone's last reading; it is empty unless polling has found no change since."""
+        zone_state = self._zones_by_name.get(zone)
+        if zone_state is None or self._change_listener is None:
+            return RecentReading()
+        return zone_state.recent_reading
+
+    async def poll_now(self, zone: str) -> None:
+        """Poll a zone out of turn, and report a change. Raises `ProviderError`."""
+        zone_state = self._zones_by_name.get(zone)
+        if zone_state is not None and self._change_listener is not None:
+            changed_zones = await self._poll_changed_zones([SoaPoll(zone, zone_state, zone)])
+            if changed_zones:
+                self._change_listener.report_changed(changed_zones)
+
     def prepare_baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
         """Start watching ``zone``, and return an SOA query for the caller to send immediately.
 
@@ -269,7 +289,7 @@ class SoaPoller:
             SoaPoll(zone, zone_state, zone_state.next_name() or zone)
             for zone, zone_state in self._zones_by_name.items()
         ]
-        extra_poll_budget = max(int(ROUND_S * QUERIES_PER_S) - len(polls), len(polls) // 4)
+        extra_poll_budget = max(NAME_POLLS_PER_ROUND, len(polls) // 4)
         name_count = sum(len(zone_state.names) for zone_state in self._zones_by_name.values())
         polled_keys = {(poll.zone, poll.name) for poll in polls}
         extra_polls = islice(self._extra_polls, min(extra_poll_budget, name_count))
@@ -317,3 +337,4 @@ class SoaPoller:
         zone_state.record_poll(poll.name, parse_soa_response(response), poll.updates_done, now)
         if zone_state.records.is_pending or zone_state.throttle.is_pending:
             zone_state.cached_records = None
+            zone_state.recent_reading = RecentReading()

@@ -6,6 +6,7 @@ import itertools
 import struct
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import dns.message
 import dns.rcode
@@ -23,7 +24,7 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name
 from dnslb.net.watchable import Watchable
-from dnslb.providers.bind import soa_polling as watch_module
+from dnslb.providers.bind import recent_readings, soa_polling as watch_module
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -44,8 +45,10 @@ from tests.providers.bind.harness import (
     ZONE,
     FrozenClock,
     address_rrset,
+    apply_plan,
     edit_zone,
     fence_of,
+    make_plan,
     open_provider,
     write_rrsets,
 )
@@ -333,3 +336,59 @@ def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> 
         response_bytes[:at] + noise,
     ):
         assert isinstance(parse_soa_response(payload), SoaPollResult)
+
+
+MANY_NAMES = [f"n{index}.{ZONE}" for index in range(recent_readings.NAMES_MIN)]
+LARGE_ZONE = NamedZone(ZONE, "".join(f"{name}. A 192.0.2.1\n" for name in MANY_NAMES))
+
+
+async def test_round_polls_each_zone_and_a_bounded_share_of_the_names(mock_time: None) -> None:
+    poller = SoaPoller(DnsServerClient(PrimaryServer("ns.test", 53, None)), Clock())
+    poller.prepare_baseline_poll(ZONE, MANY_NAMES)
+    poller.prepare_baseline_poll("example.net", ["www.example.net"])
+    polled_names = []
+
+    async def record_polls(polls) -> list[str]:
+        polled_names.extend(poll.name for poll in polls)
+        return []
+
+    poller._poll_changed_zones = record_polls
+    for _ in range(10):
+        await poller._poll_round(FakeZoneListener())
+    assert polled_names.count("www.example.net") == 10
+    assert set(polled_names) > set(MANY_NAMES)
+    assert len(polled_names) <= 10 * (2 + 10 * ROUND_S)
+
+
+@pytest.mark.slow
+async def test_added_name_is_read_alone_unless_others_may_have_changed(
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch_module, "ROUND_S", 3600)  # Only a read can notice the edit below.
+    server, clock, names = start_named(LARGE_ZONE), FrozenClock(), set(MANY_NAMES)
+    async with (
+        open_provider(server, fence_token=TOKEN, clock=clock) as provider,
+        open_provider(server) as unwatched_provider,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(provider.watch, FakeZoneListener())
+        await trio.testing.wait_all_tasks_blocked()
+        provider._read_records = spy = AsyncMock(wraps=provider._read_records)
+
+        async def queried_after_adding(*new_names: str) -> frozenset[str]:
+            names.update(new_names)
+            reading = await provider.read(ZONE, frozenset(names))
+            assert reading == await unwatched_provider.read(ZONE, frozenset(names))
+            return spy.call_args.args[1]
+
+        first_reading = await provider.read(ZONE, frozenset(names))
+        assert await queried_after_adding(WWW) == {WWW}
+        changed_rrset = address_rrset(MANY_NAMES[0], "192.0.2.2")
+        await apply_plan(provider, make_plan(first_reading, changed_rrset))
+        assert await queried_after_adding(API) == {MANY_NAMES[0], WWW, API}
+        assert await queried_after_adding() == names
+        await edit_zone(server, lambda update: update.replace("n1", 60, "A", "192.0.2.3"))
+        assert await queried_after_adding(f"a.{ZONE}") == names
+        clock.mono += recent_readings.AGE_S_MAX + 1
+        assert await queried_after_adding(f"b.{ZONE}") == names
+        nursery.cancel_scope.cancel()
