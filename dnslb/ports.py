@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Protocol, TypeVar
 
 from dnslb.api.alert_kinds import Kind, PeerKind
@@ -163,7 +162,7 @@ class Archive(Protocol):
     there is no history raises `HistoryUnavailable`.
     """
 
-    damage: dict[Path, str]
+    damage: dict[str, str]
     """The files in which this object's queries skipped something, each with the first reason."""
 
     def for_query(self) -> Archive:

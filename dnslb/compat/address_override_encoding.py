@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, fields, replace
-from functools import lru_cache
 from operator import attrgetter
 
+from dnslb.model.caches import clearable_cache
 from dnslb.model.operator_commands import Override
 
 _FQDN = r"[a-z0-9_.-]+\."
@@ -87,7 +87,7 @@ class StoredOverrides:
     overrides: tuple[OverrideCopy, ...]
 
 
-@lru_cache(maxsize=32_768)
+@clearable_cache(32_768)
 def encode_override(override: Override) -> OverrideCopy:
     return replace(OverrideCopy.of(override), endpoint=encode_stored_subject(override.endpoint))
 

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from functools import lru_cache
 
+from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.check_failure_reason import FailureCause, Reason, ReasonKind, join_cause
 from dnslb.model.sanitize_text import sanitize_message
 
@@ -55,7 +55,7 @@ _MESSAGE_PATTERN = re.compile(
 )
 
 
-@lru_cache(4096)
+@clearable_cache(4096)
 def encode_reason(reason: Reason) -> str:
     """Encode a `Reason` as the text message that every release understands."""
     if reason.kind == "status":
@@ -74,7 +74,7 @@ def encode_reason(reason: Reason) -> str:
     return sanitize_message(phrase + reason.detail)
 
 
-@lru_cache(4096)
+@clearable_cache(4096)
 def decode_reason(message: str) -> Reason:
     """Parse a message from any release into a `Reason`, even if it was truncated."""
     match = _MESSAGE_PATTERN.match(message)

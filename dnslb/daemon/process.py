@@ -22,6 +22,7 @@ import trio
 
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
+from dnslb.daemon.memory import MemoryReclaimer
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
@@ -108,6 +109,7 @@ async def _main(config: Config, load_config: ConfigLoader) -> None:
             nursery.start_soon(reloader.run, instance)
             nursery.start_soon(notifier.run, partial(supervisor_status, instance))
             nursery.start_soon(_announce_ready, instance, notifier)
+            nursery.start_soon(_reclaim_memory, instance)
             await instance.run()
             log.info("stopped")
             nursery.cancel_scope.cancel()
@@ -125,6 +127,11 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     port = instance.listeners.instance_info.port
     log.info("ready: %s, control socket %s, metrics port %d", summary, config.control_socket, port)
     await notifier.notify_ready_with_retry(supervisor_status(instance))
+
+
+async def _reclaim_memory(instance: Instance) -> None:
+    await instance.ready.wait()
+    await MemoryReclaimer(instance.is_busy).run()
 
 
 async def _reload_on_sighup(signals: Signals, instance: Instance, reloader: Reloader) -> None:

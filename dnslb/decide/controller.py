@@ -541,9 +541,11 @@ class Controller:
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
-        self._base_settings = settings
+        # An equal copy would lose what is cached in the settings, and by their identity.
+        if settings != self._base_settings:
+            self._base_settings = settings
         old_settings = self._settings
-        self._store.decisions.use_locations(settings, is_leader=self._lease is not None)
+        self._store.decisions.use_locations(self._base_settings, is_leader=self._lease is not None)
         named_cfg = self._store.decisions.settings
         if named_cfg.naming:
             self._actions.append(UseNames(named_cfg))
@@ -552,7 +554,7 @@ class Controller:
         settings = with_removed_endpoints(settings, old_settings, get_published)
         settings = self._lingering.add_to(settings, old_settings, get_published, now.mono)
         settings = with_claimed_names(settings, self._discovery.targets, get_published)
-        self._settings = settings
+        self._settings = settings = settings.reusing(old_settings)
         self._use_endpoints()
         moved_zones = self._zones.configure(settings)
         self._gate.start(now)
@@ -598,12 +600,15 @@ class Controller:
                     self._zones.assign_name(key.name, owned_rrset.zone)
         listed_names = self._relocation.zone_by_listed_name.items()
         local_names = {name for name, zone in listed_names if self._zones.may_be_in(name, zone)}
-        self._zones.track_names(
+        tracked_names = (
             self._balancers.by_name.keys()
             | owned_names
             | local_names
             | self._contested.names_to_track
         )
+        self._zones.track_names(tracked_names)
+        self._store.decisions.forget_absent_names(tracked_names)
+        self._history.forget_untracked(tracked_names)
         for name, balancer in self._balancers.by_name.items():
             balancer.zone = self._zones.name_zones.get(name)
 

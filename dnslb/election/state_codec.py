@@ -10,7 +10,6 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from itertools import starmap
 
 import msgspec
 
@@ -145,8 +144,6 @@ class _OwnedPart(msgspec.Struct):
     owned: list[_OwnedRow]
 
 
-_ROW_CACHE_MAX = 50_000
-
 _encoder = msgspec.json.Encoder(order="deterministic")
 _envelope_decoder = msgspec.json.Decoder(_Envelope)
 _decoder = msgspec.json.Decoder(_StateDocument)
@@ -165,7 +162,9 @@ def to_bytes(
     ``previous`` is such a state, and skips it for the discovery results that both share.
     """
     try:
-        document = _to_document(saved_state)
+        owned = saved_state.state.checkpoint.owned
+        owned_rows = _encode_stored_rows(owned) if was_stored else _row_encoder.encode(owned)
+        document = _to_document(saved_state, owned_rows)
         content = _encoder.encode(document)
         if not (was_stored or _survives_round_trip(saved_state, content, previous)):
             raise StoreError(
@@ -190,7 +189,7 @@ def _survives_round_trip(
         }
         checkpoint = replace(checkpoint, owned={}, found=changes)
         saved_state = replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
-        content = _encoder.encode(_to_document(saved_state))
+        content = _encoder.encode(_to_document(saved_state, b"[]"))
     # `_encode_row` verified each owned record when it was first encoded.
     return _from_content(_decoder.decode(content), checkpoint.owned) == saved_state
 
@@ -278,7 +277,7 @@ def _digest(content: bytes) -> str:
     return hashlib.blake2b(content, digest_size=16).hexdigest()
 
 
-def _to_document(saved_state: SavedState) -> _StateDocument:
+def _to_document(saved_state: SavedState, owned_rows: bytes) -> _StateDocument:
     operator = saved_state.state.operator
     checkpoint = saved_state.state.checkpoint
     guard = checkpoint.guard
@@ -307,7 +306,7 @@ def _to_document(saved_state: SavedState) -> _StateDocument:
         approvals=dict(operator.approvals),
         dropped=dict(operator.dropped),
         deletions=dict(operator.deletions),
-        owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_encode_row, checkpoint.owned.items()))),
+        owned=msgspec.Raw(owned_rows),
         window=stored_window,
         held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
@@ -329,7 +328,32 @@ def _encode_found(rows: tuple[tuple[str, tuple[Target, ...]], ...]) -> msgspec.R
     return msgspec.Raw(_encoder.encode(dict(rows)))
 
 
-@lru_cache(_ROW_CACHE_MAX)
+def _encode_stored_rows(owned: Mapping[RRsetKey, OwnedRRset]) -> bytes:
+    return _encoder.encode([(*key, rrset) for key, rrset in owned.items()])
+
+
+class _RowEncoder:
+    """Encodes and verifies owned records, reusing the rows of the previous state and no others."""
+
+    def __init__(self) -> None:
+        self._rows_by_key: Mapping[RRsetKey, tuple[OwnedRRset, bytes]] = {}
+
+    def encode(self, owned: Mapping[RRsetKey, OwnedRRset]) -> bytes:
+        old_rows = self._rows_by_key
+        rows = {}
+        for key, rrset in owned.items():
+            row = old_rows.get(key)
+            if row is None or row[0] is not rrset:
+                row = rrset, row[1] if row and row[0] == rrset else _encode_row(key, rrset)
+            rows[key] = row
+        # A ConfigMap stores a second document without records, which must not empty the cache.
+        self._rows_by_key = rows or old_rows
+        return b"[%b]" % b",".join([data for _, data in rows.values()])
+
+
+_row_encoder = _RowEncoder()
+
+
 def _encode_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
     row = _encoder.encode((*key, rrset))
     if _owned_row_decoder.decode(row) != (*key, rrset):

@@ -54,7 +54,7 @@ class JournalArchive:
         # The time since which the journal could not be written, or None if it is up to date.
         self.unwritable_since_wall: float | None = None
         # The files in which this object's queries skipped something, each with the first reason.
-        self.damage: dict[Path, str] = {}
+        self.damage: dict[str, str] = {}
 
     def for_query(self) -> JournalArchive:
         """Return an archive of the same journal, whose `damage` starts empty."""
@@ -304,7 +304,7 @@ class JournalArchive:
             yield file, summary
 
     def _note_damage(self, path: Path, reason: str) -> None:
-        self.damage.setdefault(path, reason)
+        self.damage.setdefault(str(path), reason)
 
 
 def _continues(previous: JournalFile, file: JournalFile) -> bool:

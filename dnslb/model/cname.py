@@ -7,9 +7,9 @@ Wherever dnslb keeps a record value, a target is a normalized DNS name *with* it
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import lru_cache
 
 from dnslb.errors import InvalidValue
+from dnslb.model.caches import clearable_cache
 from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
 
@@ -28,7 +28,7 @@ def is_cname_target(value: str) -> bool:
     return value.endswith(".")
 
 
-@lru_cache(maxsize=4096)
+@clearable_cache(4096)
 def to_target(text: str) -> str:
     """Return the host name ``text`` as a canonical CNAME target, or raise `InvalidValue`."""
     if ":" not in text:

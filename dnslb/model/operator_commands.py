@@ -10,12 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Literal, NamedTuple, get_args
 
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import site_in
+from dnslb.model.caches import clearable_cache
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.names import name_spellings
 
@@ -96,7 +97,7 @@ class Override:
         return site_in(self.endpoint)
 
 
-@lru_cache(maxsize=32_768)
+@clearable_cache(32_768)
 def subject_address(subject: str) -> str:
     """Return the address or CNAME target in an endpoint id, and any other subject unchanged."""
     try:

@@ -45,6 +45,7 @@ POLL_INTERVAL_S = 1.0
 """How often to check whether dnslb still expects the records that a name server failed
 to return.
 """
+PRUNE_INTERVAL_S = 60.0
 TTL_MAX = 2**31 - 1
 
 
@@ -257,3 +258,7 @@ class DnsVerifier:
             nursery.start_soon(checker.run)
             nursery.start_soon(delegation_checker.run)
             nursery.start_soon(HttpsHintChecker(find_servers, self._client, published, alerts).run)
+            while True:
+                await trio.sleep(PRUNE_INTERVAL_S)
+                if self._history.needs_pruning:
+                    self._history.prune(lambda name: published.zone_of(name) is not None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
+from dnslb.model.caches import SPARE_ENTRIES_MAX
 from dnslb.net.clock import FakeClock
 from dnslb.verify.answer_history import FORGET_AFTER_S, AnswerHistory
 from dnslb.verify.dns_query import Question, Records
@@ -44,5 +45,20 @@ async def test_longer_ttl_outlasts_the_withdrawal_of_a_later_answer(
         await trio.sleep(10)
     assert expiries(history) == {IP_A: 3610}
     await trio.sleep(2 * FORGET_AFTER_S)
-    history.record(NS1, Question("api.example.org", "A"), Records((IP_A,), 60))
+    history.prune(lambda name: True)
     assert not expiries(history)
+
+
+async def test_pruning_keeps_cacheable_answers_and_the_last_one_of_a_managed_name(
+    autojump_clock: MockClock,
+) -> None:
+    history = AnswerHistory(FakeClock(boot_at=0.0))
+    others = [Question(f"n{index}.example.org", "A") for index in range(2 * SPARE_ENTRIES_MAX)]
+    for question in (QUESTION, *others):
+        history.record(NS1, question, Records((IP_A,), 3600 if question is others[0] else 1))
+        history.record(NS1, question, Records((IP_B,), 1))
+        await trio.sleep(2)
+    assert history.needs_pruning
+    history.prune(lambda name: name == QUESTION.name)
+    assert expiries(history) == {IP_A: 1}
+    assert [*filter(history.former_answers, others)] == [others[0], *others[-SPARE_ENTRIES_MAX:]]

@@ -11,8 +11,9 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Literal
+
+from dnslb.model.caches import clearable_cache
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 LINES_PER_CHUNK_MAX = 1000
@@ -113,7 +114,7 @@ def _metric_header(name: str, kind: str, help_: str) -> str:
     return f"# HELP {name} {help_.translate(_HELP_ESCAPES)}\n# TYPE {name} {kind}\n"
 
 
-@lru_cache(maxsize=16_384)  # Cached, because several metrics share the same endpoint labels.
+@clearable_cache(16_384)  # Cached, because several metrics share the same endpoint labels.
 def _labels(names: tuple[str, ...], values: tuple[str, ...]) -> str:
     if not names:
         return ""

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
+from dnslb.model.caches import CacheKey
 from dnslb.model.views.status import (
     NO_FACTS,
     OUTAGE,
@@ -42,7 +43,7 @@ class ActiveAlerts:
         self._wall_clock = wall_clock
         self._on_change = on_change
         self._alerts: dict[tuple[str, str], StatusAlert] = {}
-        self._last_merge_inputs: object = None
+        self._merge_inputs = CacheKey()
         self._merged_alerts: tuple[StatusAlert, ...] = ()
 
     def put(
@@ -76,9 +77,8 @@ class ActiveAlerts:
 
         The leader knows more about an outage, so its outage alert replaces this instance's.
         """
-        merge_inputs = (status.attention, self._alerts)
-        if merge_inputs != self._last_merge_inputs:
-            self._last_merge_inputs, self._merged_alerts = merge_inputs, self._merge_alerts(status)
+        if self._merge_inputs.update(status.attention, self._alerts):
+            self._merged_alerts = self._merge_alerts(status)
         return replace(status, attention=self._merged_alerts)
 
     def without_local_alerts(self, alerts: Iterable[StatusAlert]) -> list[StatusAlert]:

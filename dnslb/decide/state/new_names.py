@@ -26,7 +26,7 @@ STARTUP_GRACE_S = 30.0
 class _Ownership(Protocol):
     """The part of `WriteAheadState` that tells where dnslb has, or has had, records."""
 
-    emptied_names: set[str]
+    emptied_names: dict[str, None]
 
     @property
     def settings(self) -> Settings: ...

@@ -219,6 +219,16 @@ class RecordMetadata:
         self.withdrawn.pop(key, None)
         self._attributes.pop(key, None)
 
+    def retain_names(self, names: AbstractSet[str]) -> None:
+        """Drop what is remembered about all other names, as a restart would."""
+        self._proxied &= names
+        for by_name in (self._passed_paths, self._empty_sources_by_name):
+            for name in by_name.keys() - names:
+                del by_name[name]
+        for key in [*self._attributes, *self.withdrawn, *self.old_ttls]:
+            if key.name not in names:
+                self.forget(key)
+
     def record_proxied_names(
         self,
         rrsets: Iterable[RRset],

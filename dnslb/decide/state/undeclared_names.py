@@ -23,6 +23,7 @@ from dnslb.model.balancers.discovered_names import (
     table_of,
 )
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.caches import CacheKey
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name
@@ -71,7 +72,7 @@ class UndeclaredNames:
         self.source_gaps = SourceGaps()
         # The names that a source has declared again, until that is stored.
         self._relisted: frozenset[str] = frozenset()
-        self._cache_key: tuple[object, ...] = ()
+        self._cache_key = CacheKey()
         self.states: dict[str, DeletionState] = {}
         self.due_by_name: dict[str, Tombstone] = {}
         """The names to delete, unless they are paused, edited or need approval."""
@@ -168,10 +169,9 @@ class UndeclaredNames:
         ``differs`` compares a name or table with the active configuration. ``revision`` must change
         whenever its results or the names in ``owned_by_key`` do.
         """
-        cache_key = (settings, revision, self._tombstones, self.readable_sources, self._relisted)
-        if now.mono < self.next_due_mono and cache_key == self._cache_key:
+        inputs = (settings, revision, self._tombstones, self.readable_sources, self._relisted)
+        if not self._cache_key.update(*inputs) and now.mono < self.next_due_mono:
             return
-        self._cache_key = cache_key
         self.states = {}
         tables = settings.name_tables
         waits_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}

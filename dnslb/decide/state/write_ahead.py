@@ -15,6 +15,7 @@ from dnslb.decide.state.abandoned_records import (
 from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY, ZoneHolder
+from dnslb.model.caches import drop_oldest_unused
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.names import lookup_by_zone, plain_name
@@ -70,7 +71,7 @@ class WriteAheadState:
         self.stored_version = 0
         # Incremented each time all decisions are replaced by the stored state.
         self.load_count = 0
-        self.emptied_names: set[str] = set()
+        self.emptied_names: dict[str, None] = {}
         """The names that have lost an owned RRset in this process, and `Facts.emptied_names`."""
         self.metadata = RecordMetadata({})
 
@@ -100,8 +101,8 @@ class WriteAheadState:
                 checkpoint.naming, checkpoint.places
             )
         self.load_count += 1
-        self.emptied_names.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
-        self.emptied_names.update(state.facts.emptied_names)
+        lost_names = sorted(key.name for key in self._owned.keys() - checkpoint.owned.keys())
+        self.emptied_names |= dict.fromkeys((*lost_names, *state.facts.emptied_names))
         self._owned = dict(checkpoint.owned)
         self.metadata = RecordMetadata(self._owned)
         self._zone_locations = dict(checkpoint.places)
@@ -115,6 +116,12 @@ class WriteAheadState:
         self._guard_version = self.guard.version
         self.stored_version = self.version
         self._set_aside_relocated_rrsets(is_leader)
+
+    def forget_absent_names(self, tracked_names: AbstractSet[str]) -> None:
+        """Forget the names that are neither tracked nor owned, except the most recently emptied."""
+        present_names = self.owned_names().union(tracked_names)
+        drop_oldest_unused(self.emptied_names, present_names)
+        self.metadata.retain_names(present_names.union(self.emptied_names))
 
     def use_locations(self, settings: Settings, *, is_leader: bool) -> None:
         """Use the provider, server, account and owner id from new settings.
@@ -314,7 +321,7 @@ class WriteAheadState:
             ttl = self._owned.pop(key).ttl
             if key.name not in self._settings.by_name:
                 self.metadata.record_released_addresses(key, ttl)
-            self.emptied_names.add(key.name)
+            self.emptied_names[key.name] = None
             self.metadata.forget(key)
         else:
             self._owned[key] = rrset

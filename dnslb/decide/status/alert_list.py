@@ -34,6 +34,7 @@ from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.work_queues import DueTimes
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.caches import CacheKey
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
@@ -65,9 +66,9 @@ class AlertCollector:
         """The zones with a failure that affects all their names."""
         self._outage_grouper = OutageGrouper()
         self._readiness_alerts = readiness.ReadinessAlertCache()
-        self._held_alerts_cache_key: object = None
+        self._held_alerts_cache_key = CacheKey()
         self._held_alerts: list[StatusAlert] = []
-        self._outages_cache_key: object = None
+        self._outages_cache_key = CacheKey()
         self._alerts_with_outages: list[StatusAlert] = []
         self._firing_since_wall: dict[tuple[str, str], float] = {}
         self._undated_alerts: list[StatusAlert] = []
@@ -114,7 +115,7 @@ class AlertCollector:
         is_unwritable = zone is not None and failure is not None and not zone.refused_names
         if is_unwritable != (name in self._unwritable_zones):
             self._unwritable_zones ^= {name}
-            self._outages_cache_key = None
+            self._outages_cache_key = CacheKey()
         alerts: list[StatusAlert] = []
         if zone is not None:
             alerts += zone_failure_alerts(zone, provider.name, now)
@@ -181,8 +182,7 @@ class AlertCollector:
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
         inputs = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
-        if inputs != self._outages_cache_key:
-            self._outages_cache_key = inputs
+        if self._outages_cache_key.update(*inputs):
             get_blocker = partial(self._blocked_update_reason, pauses, settings)
             outages = self._outage_grouper.outage_alerts(held_by_id.values(), settings, get_blocker)
             self._alerts_with_outages = link_to_outages([*outages, *alerts])
@@ -202,9 +202,7 @@ class AlertCollector:
         self, history: ChangeHistory, held_by_id: Mapping[str, HeldChange], settings: Settings
     ) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
-        cache_key = (history.revision, settings)
-        if cache_key != self._held_alerts_cache_key:
-            self._held_alerts_cache_key = cache_key
+        if self._held_alerts_cache_key.update(history.revision, settings):
             self._held_alerts = held_change_alerts(held_by_id.values(), settings)
         return self._held_alerts
 

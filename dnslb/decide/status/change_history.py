@@ -7,7 +7,7 @@ list.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
 
 from dnslb.api.legacy_text import blocked_reason
@@ -15,6 +15,7 @@ from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.zone_plan import ZonePlan
 from dnslb.decide.status.zone_view import describe_write_block
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.caches import drop_oldest_unused
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan, RRsetKey
 from dnslb.model.fingerprint import digest_of
@@ -138,6 +139,11 @@ class ChangeHistory:
         # The number of failed attempts and the last error of each open change, by id.
         self.failures_by_id: dict[str, tuple[int, str]] = {}
         self.revision = 0
+
+    def forget_untracked(self, tracked_names: Container[str]) -> None:
+        """Stop expecting the verification of names that were deleted or released long ago."""
+        tracked_keys = {key for key in self.unverified_id_by_key if key.name in tracked_names}
+        drop_oldest_unused(self.unverified_id_by_key, tracked_keys)
 
     def id_of(self, zone: str, change: Change) -> str:
         """Return the id that is shown for an open change."""

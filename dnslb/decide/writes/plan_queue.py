@@ -18,6 +18,7 @@ from dnslb.decide.writes.listeners import ChangeListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.caches import CacheKey
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.records import Plan
 
@@ -76,7 +77,7 @@ class PlanQueue:
             self._withdrawals_by_zone,
             self.checked_zones,
         )
-        self._cache_key: tuple[object, ...] = ()
+        self._cache_key = CacheKey()
         self._is_stalled = False
         self.replan_times = DueTimes()
         """When each zone must be planned again even if nothing changes."""
@@ -143,8 +144,7 @@ class PlanQueue:
         if inputs.blocks_withdrawals != self._is_stalled:
             self._is_stalled = inputs.blocks_withdrawals
             changed_zones.update(self._zones_affected_by_stall())
-        if has_new_cache_key := cache_key != self._cache_key:
-            self._cache_key = cache_key
+        if has_new_cache_key := self._cache_key.update(*cache_key):
             changed_zones.update(self.plans, self._unsynced_names, self._zones_with_deletions())
             changed_zones.update(self._incomplete_zones, self._withdrawals_by_zone)
         self._incomplete_zones -= changed_zones

@@ -22,6 +22,7 @@ from dnslb.model.balancers.discovered_names import (
     stored_names,
 )
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.caches import CacheKey
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import LoadBalancerView, Status, changed_views
 
@@ -51,7 +52,7 @@ class ReportTracker:
         self._views: Mapping[str, LoadBalancerView] = {}
         self._views_by_name: dict[str, dict[str, LoadBalancerView]] = {}
         self._obstacles: dict[str, Report] = {}
-        self._obstacle_inputs: object = None
+        self._obstacle_inputs = CacheKey()
         self._pauses: object = None
         # The hosts that have had a load balancer since their last `released_report`.
         self._declared = set(_stored_hosts(source, stored_targets))
@@ -169,9 +170,8 @@ class ReportTracker:
 
     def _update_obstacles(self, status: Status) -> set[HostKey]:
         inputs = (status.attention, status.changes, status.operator.pauses)
-        if inputs == self._obstacle_inputs:
+        if not self._obstacle_inputs.update(*inputs):
             return set()
-        self._obstacle_inputs = inputs
         old = self._obstacles
         self._obstacles = find_obstacles(status)
         subjects = {subject for subject, _ in old.items() ^ self._obstacles.items()}

@@ -145,6 +145,7 @@ class NameReader:
         if settings != self._admissions.settings:
             self._admissions = _Admissions(settings)
         admissions = self._admissions
+        admissions.settings = settings  # An equal copy would be compared in depth on every call.
         admissions.use_stored(stored_targets, released)
         readings_by_domain = self._read_sources(tables, stored_targets)
         self._update_source_states(stored_targets, evidence.reserved)

@@ -12,6 +12,7 @@ import math
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, replace
+from itertools import count
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
@@ -91,7 +92,6 @@ _VOTES_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
 _LETTERS_TO_VOTES = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
 _NONZERO_BYTE_RE = re.compile(rb"[^\0]")
 _CHANGED_VOTES_SHARE_MAX = 0.1
-_MONITOR_LISTS_MAX = 200
 
 T = TypeVar("T")
 RRsetRows = list[tuple[str, str, int, tuple[str, ...]]]
@@ -361,8 +361,9 @@ class EventEncoder:
     """Encodes a sequence of controller events as journal lines."""
 
     def __init__(self) -> None:
-        self._monitor_lists: list[MonitorList] = []
-        self._last_report_by_agent: dict[str, Report] = {}
+        self._list_ids = count()
+        # Each agent's last report, with the number of its monitor list.
+        self._last_report_by_agent: dict[str, tuple[int, Report]] = {}
         self._state = StoredState()
         self._has_active_config = False
         self._last_events: dict[str, tuple[Event, Now]] = {}
@@ -445,16 +446,13 @@ class EventEncoder:
 
     def _encode_report(self, event: ReportArrived, now: Now) -> Iterator[JournalLine]:
         report = event.report
-        list_id = next((i for i, m in enumerate(self._monitor_lists) if m is report.monitors), None)
+        last_reports = self._last_report_by_agent.values()
+        list_id = next((i for i, last in last_reports if last.monitors is report.monitors), None)
         if list_id is None:
-            if len(self._monitor_lists) >= _MONITOR_LISTS_MAX:
-                self._monitor_lists = []
-                self._last_report_by_agent = {}
-            list_id = len(self._monitor_lists)
-            self._monitor_lists.append(report.monitors)
+            list_id = next(self._list_ids)
             yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
-        prev = self._last_report_by_agent.get(report.agent)
-        self._last_report_by_agent[report.agent] = report
+        _, prev = self._last_report_by_agent.get(report.agent, (None, None))
+        self._last_report_by_agent[report.agent] = list_id, report
         votes = ""
         changed_votes_by_index = dict[int, str]()
         prev_reasons = dict[int, Reason]()

@@ -6,6 +6,7 @@ from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.caches import clearable_cache
 
 _BROADCAST = IPv4Address("255.255.255.255")
 
@@ -15,7 +16,7 @@ def target_problem(target: Target, networks: tuple[str, ...]) -> str:
     return _address_problem(target.host, networks) or _address_problem(target.dns_value, networks)
 
 
-@lru_cache(maxsize=65_536)
+@clearable_cache(65_536)
 def _address_problem(text: str, networks: tuple[str, ...]) -> str:
     address = ip_address(text)
     if isinstance(address, IPv6Address):

@@ -12,10 +12,10 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, FailureCause, Reason, ReasonKind
 from dnslb.model.checks.http_options import REGEX_PREFIX, HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
@@ -215,7 +215,7 @@ def _tcp_endpoint(server: Endpoint, port: int) -> Endpoint:
     return replace(server, monitor=_tcp_monitor(check.host, port, timeout_s, check.proxy_protocol))
 
 
-@lru_cache(4096)
+@clearable_cache(4096)
 def _tcp_monitor(host: str, port: int, timeout_s: float, proxy_protocol: ProxyVersion) -> Monitor:
     return Monitor("tcp", host, port, timeout_s=timeout_s, proxy_protocol=proxy_protocol)
 

@@ -7,9 +7,9 @@ wire format is defined in `dnslb.compat.reasons`.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Literal, NamedTuple
 
+from dnslb.model.caches import clearable_cache
 from dnslb.model.sanitize_text import sanitize_message
 
 ReasonKind = Literal[
@@ -113,7 +113,7 @@ def join_cause(text: str, cause: str) -> str:
     return f"{text}{cause}" if text[-1:] in ("", " ") else f"{text}: {cause}"
 
 
-@lru_cache(4096)
+@clearable_cache(4096)
 def _format_reason(reason: Reason) -> str:
     text = _REASON_TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
     if reason.cause is not None:

@@ -10,6 +10,7 @@ from functools import cached_property, lru_cache
 from typing import Literal, get_args
 
 from dnslb.errors import InvalidValue, require_between
+from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.exec_check import EXEC, command_argv, split_exec_url
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
@@ -45,7 +46,7 @@ _DNS_QUERY_PATH_RE = re.compile(r"/(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*", r
 _HOST_HEADER_PATTERN = re.compile(r"[\x21-\x7e]{1,255}")
 
 
-@lru_cache(maxsize=65_536)
+@clearable_cache(65_536)
 def to_address(text: str) -> str:
     """Return ``text`` as a canonical IPv4 or IPv6 address, or raise `InvalidValue`."""
     try:

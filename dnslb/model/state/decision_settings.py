@@ -164,6 +164,17 @@ class Settings:
             lbs += discovered_loadbalancers(self.name_tables, targets, self.dns_names, cache)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
+    def reusing(self, old_settings: Settings) -> Settings:
+        """Return ``old_settings`` if they are equal, or else these, sharing an equal monitor list.
+
+        Both are compared on every pass or report, which is cheap only for the same object.
+        """
+        if self == old_settings:
+            return old_settings
+        if self.monitors == old_settings.monitors:
+            vars(self)["monitors"] = old_settings.monitors
+        return self
+
     @cached_property
     def dns_names(self) -> frozenset[str]:
         """The names of the load balancers as they appear in DNS."""

@@ -21,6 +21,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import address_of
+from dnslb.model.caches import drop_oldest_unused
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.names import marker_name
 from dnslb.providers.common import marker
@@ -117,10 +118,16 @@ class ZoneChooser:
     def __init__(self, owner_id: str) -> None:
         self._owner_id = owner_id
         self._zone_by_name: dict[str, str] = {}
+        self._names_by_zone: dict[str, dict[str, None]] = {}
 
-    def record_managed_names(self, zone: str, names: Iterable[str]) -> None:
+    def record_managed_names(self, zone: str, names: Collection[str]) -> None:
         """Record that dnslb manages ``names`` in ``zone``, so that they stay there."""
+        known_names = self._names_by_zone.setdefault(zone, {})
+        known_names |= dict.fromkeys(names)
         self._zone_by_name |= dict.fromkeys(names, zone)
+        for name in drop_oldest_unused(known_names, set(names)):
+            if self._zone_by_name.get(name) == zone:
+                del self._zone_by_name[name]
 
     async def choose(
         self,

@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from collections.abc import Generator
 from dataclasses import replace
-from functools import lru_cache
 from typing import NamedTuple
 
 from dnslb import __version__
+from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, Method
 from dnslb.model.checks.monitor import Monitor
@@ -124,7 +124,7 @@ def _join_headers(header_pairs: list[tuple[str, str]]) -> dict[str, str]:
 
 # Cached, because this runs for every successful check and a server's responses rarely differ in
 # these arguments.
-@lru_cache(4096)
+@clearable_cache(4096)
 def _classify_origin(status: int, header_bytes: bytes, page: bytes) -> OriginSign:
     headers = _join_headers(_parse_headers(header_bytes))
     return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
