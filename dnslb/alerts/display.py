@@ -79,7 +79,9 @@ def stored_unsent_alerts(
 
 def completed(incident: Incident) -> Incident:
     """Return a stored incident with what older releases did not store."""
-    if not incident.affects_clients and any(p[0] == Kind.ALL_DOWN for p in incident.problems):
+    if incident.affects_clients is not True and any(
+        p[0] == Kind.ALL_DOWN for p in incident.problems
+    ):
         incident = replace(incident, affects_clients=incident.severity == "critical")
     if incident.kind:
         return incident

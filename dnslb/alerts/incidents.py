@@ -3,7 +3,7 @@
 1. An alert joins the incident of its root cause.
 2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
 3. It leaves when it is known to have been gone for long enough (`dnslb.alerts.recovery`). An
-   incident without alerts has resolved.
+   incident without alerts of its own severity has resolved, and releases any warnings.
 4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
 
 Different alerts can report the same root cause, such as a server that takes down one name after
@@ -17,6 +17,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
+
+from msgspec import UNSET
 
 from dnslb.alerts.display import (
     completed,
@@ -96,6 +98,14 @@ class _Group:
     """The `Problem.suspects` when it opened, which are no reason to send it again."""
     receipts: Receipts = field(default_factory=Receipts)
     """What some receivers have accepted, but not yet all."""
+    detected_mono: float = 0.0
+    """If it was restored, when this instance will have had time to detect all its alerts again."""
+
+    @property
+    def decisive_keys(self) -> list[Key]:
+        """The alerts that keep it open: for a page, only the critical ones."""
+        severities = (self.incident.severity, "critical")
+        return [key for key, severity in self.members.items() if severity in severities]
 
     def has_cause_of(self, problem: Problem) -> bool:
         """Return False for an alert with a new root cause, which is notified by itself."""
@@ -155,24 +165,35 @@ class IncidentLog:
         self._problems = problems
         self._has_seen_alerts = True
         self._timers.update(
-            problems,
+            {key: p for key, p in problems.items() if not self._has_subsided(key, p.severity)},
             lambda key, addresses: is_unknown(key, addresses, self._is_consequence(key)),
             now.mono,
         )
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
+        for group in self._groups.values():
+            for key in () if group.decisive_keys else list(group.members):
+                del self._group_by_key.pop(key).members[key]
         keys = (key for key, p in problems.items() if not (p.is_hidden or is_ignored(key)))
         self._open_due_incidents(self._join_causes(keys, now), now)
         for group in self._groups.values():
             self._update_group(group, now)
 
+    def _has_subsided(self, key: Key, severity: Severity) -> bool:
+        """Return whether a critical alert of an incident now fires only with a lower severity."""
+        group = self._group_by_key.get(key)
+        return group is not None and group.members[key] == "critical" and severity != "critical"
+
     def observe(self, alerts: Iterable[StatusAlert]) -> None:
         """Note the alerts of a new status, since one may return only between two updates."""
         for alert in alerts if self._group_by_key else ():
             key = key_of(alert)
-            if key in self._group_by_key and alert.severity != "info" and self._timers[key].is_gone:
+            group = self._group_by_key.get(key)
+            if group is None or not self._timers[key].is_gone:
+                continue
+            if alert.severity in (group.incident.severity, "critical"):
                 self._timers[key].record_firing()
-                self._group_by_key[key].update(ended_wall=0.0)
+                group.update(ended_wall=0.0)
 
     def current_alerts(self, incident_id: str) -> tuple[StatusAlert, ...] | None:
         """Return the root causes of an incident's firing alerts, or None if it is unknown here."""
@@ -232,6 +253,7 @@ class IncidentLog:
         evidence = dict.fromkeys(incident.evidence, counts_from_mono)
         group = self._groups[incident.id] = _Group(incident, evidence=evidence)
         group.inherited_unsent = incident.unsent_alerts
+        group.detected_mono = counts_from_mono + RESOLVE_S
         returns_by_key = {entry[:2]: entry[2] for entry in incident.returns}
         for kind, subject, severity in incident.problems:
             key = (kind, subject)
@@ -373,7 +395,7 @@ class IncidentLog:
             subject=shown_subject(alert),
             others=others,
             unsent=1 + (group.incident.unsent if group else 0),
-            affects_clients=_is_harmful(problems) or bool(old and old.affects_clients),
+            affects_clients=_is_harmful(problems) or bool(old and old.affects_clients is True),
             has_worsened=bool(old and old.has_worsened),
         )
         group = self._groups[incident_id] = group or _Group(incident)
@@ -418,7 +440,12 @@ class IncidentLog:
         """Bring an incident up to date with its alerts."""
         firing = self._firing(group.members)
         is_worse = any(p.harm or not p.suspects <= group.first_suspects for p in firing)
-        if is_worse and not group.incident.affects_clients:
+        if group.incident.affects_clients is UNSET:
+            # What this instance finds at first may have been true, and sent, before the upgrade.
+            is_harmful = is_worse or _is_harmful(firing)
+            if is_harmful or now.mono >= group.detected_mono:
+                group.update(affects_clients=is_harmful)
+        elif is_worse and not group.incident.affects_clients:
             group.update(affects_clients=True, has_worsened=True, unsent=group.incident.unsent + 1)
         shown = {item for problem in firing for item in problem.evidence}
         group.evidence = {
@@ -435,13 +462,17 @@ class IncidentLog:
             problems=tuple((*key, severity) for key, severity in stored.items()),
             evidence=tuple(evidence[:_STORED_EVIDENCE_MAX]),
             returns=tuple((*key, n) for key in stored if (n := self._timers[key].returns)),
-            ended_wall=0.0 if firing else ended_wall,
+            ended_wall=0.0 if self._is_firing(group) else ended_wall,
         )
         self._remember_undelivered(group, now)
 
+    def _is_firing(self, group: _Group) -> bool:
+        """Return whether an alert of an incident fires with the incident's severity."""
+        return any(self._fires(key, group.incident.severity) for key in group.members)
+
     def _ended_wall(self, group: _Group, now: Now) -> float:
         """Return when the last of an incident's alerts ended; 0 if one may still be true."""
-        timers = [self._timers[key] for key in group.members]
+        timers = [self._timers[key] for key in group.decisive_keys]
         if not all(timer.has_ended(now.mono) for timer in timers):
             return 0.0
         ended_mono = max((timer.gone_from_mono for timer in timers), default=now.mono)
@@ -501,7 +532,8 @@ class IncidentLog:
                 yield Notification(incident, "resolved", recipient=recipient)
             elif remind_s and incident.severity == "critical":
                 age_s = now.wall - (incident.sent_wall or incident.since_wall)
-                if age_s >= remind_s and (alerts := shown_alerts(self._firing(group.members))):
+                if age_s >= remind_s and self._is_firing(group):
+                    alerts = shown_alerts(self._firing(group.members))
                     # The alert that opened the incident may have ended.
                     current = replace(incident, summary=_summary(alerts[0], len(alerts) - 1))
                     yield Notification(

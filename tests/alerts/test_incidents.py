@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterable
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
@@ -336,7 +337,7 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
     )
     for severity in ("warning", "critical"):
         poller.fire(ZONE, severity=severity)
-        assert poller.wait(2 * RESOLVE_S) == []
+        assert poller.wait(RESOLVE_S - 1) == []
 
 
 @pytest.mark.parametrize(
@@ -893,3 +894,34 @@ def test_held_withdrawal_that_explains_a_blocked_failover_is_sent_under_its_id(p
     poller.alerts_by_key.clear()
     poller.wait(RESOLVE_S)
     assert not poller.log.incidents
+
+
+def test_page_whose_alert_becomes_a_warning_resolves(poller: IncidentPoller) -> None:
+    poller.fire(ZONE)
+    poller.wait(CRITICAL_DELAY_S)
+    poller.fire(ZONE, severity="warning")
+    assert poller.wait(RESOLVE_S - 1) == []
+    poller.wait(1 + WARNING_HOLD_DOWN_S)
+    page, resolution, warning = poller.notifications
+    assert (resolution.state, resolution.incident.id) == ("resolved", page.incident.id)
+    assert (warning.state, warning.incident.severity) == ("firing", "warning")
+    assert warning.incident.id != page.incident.id
+
+
+@pytest.mark.parametrize(("detection_s", "message_count"), [(35, 0), (STARTUP_GRACE_S + 1, 1)])
+def test_impact_that_an_older_release_did_not_store_is_unknown(detection_s, message_count) -> None:
+    stored = {
+        "id": "1",
+        "severity": "critical",
+        "since_wall": 900.0,
+        "summary": "the zone is frozen",
+        "problems": [[*ZONE, "critical"]],
+    }
+    poller = IncidentPoller([msgspec.convert(stored, Incident)])
+    poller.fire(ZONE)
+    poller.wait(1)
+    assert "affects_clients" not in msgspec.to_builtins(poller.log.incidents[0])
+    poller.wait(detection_s)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,), failed=("192.0.2.1",))
+    assert len(poller.wait(30)) == message_count
+    assert poller.log.incidents[0].affects_clients is True

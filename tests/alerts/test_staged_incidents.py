@@ -598,7 +598,7 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
 
 @pytest.mark.slow
 @pytest.mark.parametrize("api_addresses", [(IP_C, IP_D), (A, IP_D), (B,)])
-def test_endpoint_failure_that_becomes_an_outage_keeps_its_id_until_all_recover(api_addresses):
+def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     lbs = (make_balancer(WWW, A, B), make_balancer(API, *api_addresses))
     notifier = NotifyingController(*lbs, warn_below=1.0)
     notifier.sim.vote_all({A: "down"})
@@ -609,8 +609,6 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id_until_all_recover(
     (page,) = notifier.log.incidents
     assert message.startswith("firing outage (")
     assert (page.id, page.severity, page.since_wall) == (warning.id, "critical", warning.since_wall)
-    notifier.sim.vote_all({A: "up"})
-    assert notifier.collect_incidents(70) == []
     notifier.sim.vote_all({B: "up"})
     assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
 
@@ -633,7 +631,7 @@ def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_si
 
 @pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
-def test_outage_that_began_as_a_warning_reminds_only_of_that_once_the_name_recovers(site):
+def test_outage_that_began_as_a_warning_resolves_once_the_name_recovers(site):
     www_lb = make_balancer(WWW, site_endpoint(site, A), B)
     api_lb = make_balancer(API, site_endpoint(site, A), IP_C)
     notifier = NotifyingController(www_lb, api_lb, warn_below=1.0)
@@ -643,17 +641,13 @@ def test_outage_that_began_as_a_warning_reminds_only_of_that_once_the_name_recov
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({B: "up"})
-    assert notifier.collect_incidents(2 * RESOLVE_S) == []
-
-    (reminder,) = notifier.log.due_messages(notifier.sim.now, remind_s=60)
-    notifier.log.record_delivery(reminder, notifier.sim.now)
-    payload = build_payload(reminder, "one", notifier.sim.now.wall)
-    assert (payload["id"], payload["severity"]) == (warning.id, "critical")
-    assert payload["summary"] == warning.summary
-    assert payload["text"].startswith("reminder: warning: endpoint failure (")
-    assert f"{WWW} is down" not in payload["text"]
+    assert notifier.collect_incidents(30) == []
+    assert list(notifier.log.due_messages(notifier.sim.now, remind_s=1)) == []
+    assert notifier.collect_incidents(40) == [f"resolved outage ({WWW})"]
+    assert len(notifier.collect_incidents(60)) == 1
     (incident,) = notifier.log.incidents
-    assert f" failing. {WWW} is down" in incident.summary  # The resolution repeats this.
+    assert (incident.severity, incident.summary) == ("warning", warning.summary)
+    assert incident.id != warning.id
 
     # The open incident must not absorb the next outage.
     notifier.sim.vote_all({B: "down"})
@@ -770,3 +764,34 @@ def test_quorum_that_is_lost_again_continues_its_incident():
     assert collect_with_reports_from(everyone, 20) == []
     assert collect_with_reports_from(["a1"], 150) == []
     assert collect_with_reports_from(everyone, 125) == ["resolved too few agents reporting"]
+
+
+def test_page_resolves_while_the_name_stays_below_warn_below():
+    notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=2)
+    notifier.sim.vote_all("down")
+    assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(RESOLVE_S + 5) == [f"resolved outage ({WWW})"]
+    assert notifier.collect_incidents(60) == [f"firing endpoint failure ({B} in {WWW})"]
+
+
+@pytest.mark.parametrize("durations_s", [(0, 0, 0, 0), (0, 0, 0, 30), (30, 0, 0, 0)])
+def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
+    notifier = NotifyingController(make_balancer(WWW, A))
+    messages = []
+    for duration_s in durations_s:
+        notifier.sim.vote_all("down")
+        messages += notifier.collect_incidents(duration_s)
+        notifier.sim.vote_all("up")
+        messages += notifier.collect_incidents(20)
+    messages += notifier.collect_incidents(550)
+    title = f"outage ({WWW})" if durations_s[0] else f"repeated outages ({WWW})"
+    assert messages == [f"firing {title}"]
+    assert notifier.collect_incidents(100) == [f"resolved {title}"]
+
+
+def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
+    sim = NotifyingController(make_balancer(WWW, A)).sim
+    assert may_still_be_true(sim.status, ("unstable", WWW), frozenset())
+    sim.wait(600)
+    assert not may_still_be_true(sim.status, ("unstable", WWW), frozenset())

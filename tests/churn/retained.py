@@ -60,7 +60,9 @@ def main() -> None:
             samples.append(count_retained())
 
     with tempfile.TemporaryDirectory() as name:
-        run_simulated_churn(Path(name), member_count, round_count, round_s, interval_s=5, on_round=on_round)
+        run_simulated_churn(
+            Path(name), member_count, round_count, round_s, interval_s=5, on_round=on_round
+        )
     print(json.dumps(samples))
 
 

@@ -13,9 +13,9 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.churn.workload import ZONE, Churn
-from tests.generated.name_servers import values_at
 from tests.generated import io_doubles
 from tests.generated.ground_truth import GroundTruth
+from tests.generated.name_servers import values_at
 from tests.generated.scenario import Name, Scenario
 from tests.generated.simulation import Simulation, patched_io
 
@@ -36,7 +36,9 @@ def run_simulated_churn(
     The members' state directories are in ``directory / "state"``.
     """
     names = (Name("www", (1,)),)
-    scenario = Scenario(1, names, members=member_count, raft_profile="wan", journal=True, guard=False)
+    scenario = Scenario(
+        1, names, members=member_count, raft_profile="wan", journal=True, guard=False
+    )
     churn = Churn(directory / "churn.json", 8, 80, interval_s)
     clock = io_doubles.JumpingClock()
     simulation = Simulation(GroundTruth(scenario, clock.current_time), directory)

@@ -93,7 +93,9 @@ class Churn:
         self._cleared_address = self._drained_address
         is_drain_due = self.round % 3 != 1
         self._drained_address = self._previews[0][1] if is_drain_due else ""
-        self.change_count += len(self._address_by_name) + 2 * self._previews_per_round + is_drain_due
+        self.change_count += (
+            len(self._address_by_name) + 2 * self._previews_per_round + is_drain_due
+        )
 
     def write_targets(self) -> None:
         groups = [

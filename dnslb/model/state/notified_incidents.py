@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from msgspec import UNSET, UnsetType
+
 from dnslb.model.views.status import Severity
 
 
@@ -47,8 +49,11 @@ class Incident:
     """The number of its changes that no firing notification has delivered yet."""
     sent_wall: float = 0.0
     """When its latest firing notification was delivered; 0 if that is not known."""
-    affects_clients: bool = False
-    """Whether its own alerts have affected clients at any time."""
+    affects_clients: bool | UnsetType = UNSET
+    """Whether its own alerts have affected clients at any time.
+
+    Releases up to 0.5.0 did not store it. It is then unset, and is omitted when stored again.
+    """
     has_worsened: bool = False
     """Whether that began only after it had opened at its severity, so that it was sent again."""
     returns: tuple[tuple[str, str, int], ...] = ()

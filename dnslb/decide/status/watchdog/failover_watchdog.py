@@ -185,9 +185,9 @@ class FailoverWatchdog:
         health = (votes.states, votes.downs, self._failures.revision)
         inputs = (health, settings, stored, leaders, has_new_service)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
-            self._inputs = inputs
             self._changed_mono = min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
+        self._inputs = inputs  # Equal but distinct inputs would be compared in depth every time.
         if now_mono >= self.due_mono:
             yield from self._scan_names(context, votes)
 
