@@ -653,7 +653,7 @@ def test_outage_that_began_as_a_warning_resolves_once_the_name_recovers(site):
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all("up")
-    assert notifier.collect_incidents(3 * RESOLVE_S) == [f"resolved outage ({WWW})"] * 2
+    assert notifier.collect_incidents(3 * RESOLVE_S) == [f"resolved outage ({WWW})"]
 
 
 @pytest.mark.slow
