@@ -422,7 +422,7 @@ class Controller:
         for name in zone_names:
             zone = self._zones.by_name.get(name)
             provider = self._settings.provider_of(name)
-            if zone is not None and provider.capabilities.fenced and zone.fence == token:
+            if zone is not None and provider.capabilities.fenced and zone.marker.token == token:
                 self._actions.append(ReadMarker(name))
 
     # ------------------------------------------------------------------- operators' commands

@@ -101,7 +101,7 @@ class RandomWalk(DeferredControllerSim):
                 (c for c in plan.changes if c.key == RRsetKey(lb.name, other_rtype)), None
             )
             # Judged by the last read: a manual edit is invisible until the next one.
-            known_rrsets_by_key = self.controller._zones.by_name[plan.zone].rrsets
+            known_rrsets_by_key = self.controller._zones.by_name[plan.zone].records.rrsets
             other_rrset_stays = (
                 other_change.after is not None
                 if other_change
@@ -187,7 +187,7 @@ class RandomWalk(DeferredControllerSim):
         for key, record in FOREIGN_RECORDS.items():
             assert self.records.get(key) == record, f"{key} was touched"
         for zone in self.controller._zones.by_name.values():
-            assert len(zone.plans_in_flight) <= 2
+            assert len(zone.writes.plans_in_flight) <= 2
         history = self.controller._history
         assert len(history._created_wall) <= 100
         assert len(history.failures_by_id) <= 100

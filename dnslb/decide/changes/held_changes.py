@@ -170,7 +170,7 @@ def held_change_for_failback(
     """Build the held change for a recovered address that awaits manual failback."""
     change_id = failback_id(lb.name, address)
     key = RRsetKey(lb.name, rtype_of(address))
-    old_values = rrset.values if (rrset := zone.rrsets.get(key)) else ()
+    old_values = rrset.values if (rrset := zone.records.rrsets.get(key)) else ()
     new_values = {address} if key.rtype == CNAME else {*old_values, address}
     text = describe(reasons.FailbackHold(lb.name, address))
     return _build_held_change(

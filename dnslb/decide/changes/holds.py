@@ -113,7 +113,12 @@ def _values_to_take_over(draft: ZoneDraft, diffs: Differences) -> list[str]:
     if not creates_rrset and (balancer.choice.mirrors_dns or len(diffs) == 1):
         return []
     keys = (RRsetKey(balancer.lb.name, rtype) for rtype in balancer.lb.rtypes)
-    return [v for key in keys if key in draft.zone.rrsets for v in draft.zone.rrsets[key].values]
+    return [
+        v
+        for key in keys
+        if key in draft.zone.records.rrsets
+        for v in draft.zone.records.rrsets[key].values
+    ]
 
 
 def _may_manage(draft: ZoneDraft, diff: RRsetDifference) -> bool:
@@ -169,7 +174,7 @@ def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Hold the creation of a name that a wildcard answers for (`safety.md` 3.13)."""
     key = diffs[0].key
     lb = diffs[0].balancer.lb
-    if (covering_wildcard := draft.zone.wildcards_by_name.get(lb.name)) is None:
+    if (covering_wildcard := draft.zone.records.wildcards_by_name.get(lb.name)) is None:
         return diffs
     hold = held_changes.held_for_wildcard(draft.zone.name, diffs, covering_wildcard, draft.describe)
     if draft.use_approval(hold.id, key, frozenset()):
@@ -197,7 +202,7 @@ def _owns_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
     """
     for key in (RRsetKey(lb.name, rtype) for rtype in lb.rtypes):
         if (owned := draft.inputs.decisions.owned.get(key)) is not None:
-            has_existed = key in draft.zone.rrsets or owned.old_ttl or owned.attributes
+            has_existed = key in draft.zone.records.rrsets or owned.old_ttl or owned.attributes
             if has_existed or not owned.is_being_created:
                 return True
     return False
@@ -268,7 +273,7 @@ def _is_other_family_being_deleted(draft: ZoneDraft, diff: RRsetDifference) -> b
     """
     return diff.balancer.choice.rule != "none" and any(
         change.after is None and change.key.name == diff.key.name and change.key != diff.key
-        for plan in draft.zone.plans_in_flight.values()
+        for plan in draft.zone.writes.plans_in_flight.values()
         for change in plan.changes
     )
 

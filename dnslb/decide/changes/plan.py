@@ -71,7 +71,7 @@ class Planner:
     ) -> Generator[None, None, ZoneDraft]:
         """Compare load balancers with the zone's records, and apply the rules before the guard."""
         draft = ZoneDraft(zone, balancers, inputs, self.repair_backoff, self._describe_reason)
-        keys_in_flight = zone.keys_in_flight()
+        keys_in_flight = zone.writes.keys_in_flight()
         for balancer in balancers:
             if not any(rule(draft, balancer) for rule in holds.PRE_COMPARISON_RULES):
                 diffs = _diff_lb(draft, balancer, keys_in_flight)
@@ -125,7 +125,9 @@ class Planner:
                 held_by_lb.setdefault(hold.lb, []).append(hold)
         for balancer in draft.balancers:
             name = balancer.lb.name
-            rrsets = [draft.zone.rrsets.get(RRsetKey(name, rtype)) for rtype in balancer.lb.rtypes]
+            rrsets = [
+                draft.zone.records.rrsets.get(RRsetKey(name, rtype)) for rtype in balancer.lb.rtypes
+            ]
             last_rrsets, last_holds = self._last_holds_by_lb.pop(name, (None, []))
             held = held_by_lb.get(name)
             if not held and rrsets == last_rrsets and balancer.choice.rule in UNKNOWN_HEALTH_RULES:
@@ -147,7 +149,7 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
     name = balancer.lb.name
     write_ahead = draft.inputs.decisions
     # While another zone is authoritative for the name, its ownership records stay as they are.
-    is_visible = name not in zone.shadowed
+    is_visible = name not in zone.records.shadowed
     if is_visible:
         _forget_other_record_types(draft, balancer, busy_keys)
         for rtype in balancer.lb.rtypes:
@@ -185,7 +187,7 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
     """
     zone = draft.zone
     write_ahead = draft.inputs.decisions
-    rrset = draft.zone.rrsets.get(key)
+    rrset = draft.zone.records.rrsets.get(key)
     if episode := write_ahead.guard.episode(key):
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
         recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
@@ -220,14 +222,14 @@ def _is_recreated_by_another(draft: ZoneDraft, lb: LoadBalancer, rrset: RRset) -
 
 def _assumed_ttl(zone: ZoneState, lb: LoadBalancer) -> int:
     """Return the TTL that all RRsets of a name have, and that a new one gets; 0 if they differ."""
-    rrsets = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    rrsets = (zone.records.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     return lb.policy.ttl if all(r is None or r.ttl == lb.policy.ttl for r in rrsets) else 0
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
     """Record an RRset that has the desired contents as ours, and its addresses as published."""
     write_ahead = draft.inputs.decisions
-    rrset = draft.zone.rrsets.get(key)
+    rrset = draft.zone.records.rrsets.get(key)
     owned_rrset = write_ahead.owned.get(key)
     if balancer.choice.mirrors_dns and not matches_our_write(rrset, owned_rrset):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
@@ -288,16 +290,18 @@ def _plan_released_deletions(draft: ZoneDraft) -> None:
         if name in draft.inputs.settings.by_name or not (rrsets or name in decisions.owned_names()):
             plan.deleted_names.append(name)
             continue
-        if name not in zone.names_read or name in zone.shadowed:
+        if name not in zone.records.names_read or name in zone.records.shadowed:
             continue
         if name in deletion_requests_by_name:
             text = draft.describe(reasons.Deletion("release", deletion_requests_by_name[name].by))
-        elif _hold_mass_deletion(draft, name, [zone.rrsets[k] for k in rrsets if k in zone.rrsets]):
+        elif _hold_mass_deletion(
+            draft, name, [zone.records.rrsets[k] for k in rrsets if k in zone.records.rrsets]
+        ):
             continue
         else:
             text = draft.describe(reasons.Deletion("undeclared"))
         for key, owned_rrset in sorted(rrsets.items()):
-            rrset = zone.rrsets.get(key)
+            rrset = zone.records.rrsets.get(key)
             change = Change(key, rrset, None, text, "release", text)
             if rrset is None:
                 decisions.set_owned(key, None)
@@ -326,10 +330,10 @@ def _plan_serial_bump(draft: ZoneDraft) -> None:
     """Rewrite one RRset of ours unchanged, if the zone needs a higher serial or a test write."""
     zone = draft.zone
     inputs = draft.inputs
-    is_repair = zone.serial_fell and inputs.settings.drift == "restore"
+    is_repair = zone.records.serial_fell and inputs.settings.drift == "restore"
     cause: ChangeCause = "drift" if is_repair else "configuration"
-    for _, key in draft.rrset_keys() if is_repair or zone.needs_test_write else ():
-        rrset = zone.rrsets.get(key)
+    for _, key in draft.rrset_keys() if is_repair or zone.records.needs_test_write else ():
+        rrset = zone.records.rrsets.get(key)
         if rrset is None or not matches_our_write(rrset, inputs.decisions.owned.get(key)):
             continue
         text = draft.describe(reasons.SerialBump(is_test_write=not is_repair))

@@ -188,7 +188,7 @@ def diff_load_balancer(
     synced_keys: list[RRsetKey] = []
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
-        rrset = zone.rrsets.get(key)
+        rrset = zone.records.rrsets.get(key)
         values = _desired_values(balancer, rtype)
         owned_rrset = _owned_in(zone, rrset, owned_by_key.get(key))
         if rrset is None and not values:
@@ -199,7 +199,7 @@ def diff_load_balancer(
         kept_ttl = ttl_source.ttl if ttl_source and policy.keeps_ttl else 0
         # An existing TTL below the provider's usual minimum shows that this account may use it.
         ttl = max(kept_ttl or policy.ttl, min(ttl_min, (rrset and rrset.ttl) or ttl_min))
-        if rrset is not None and key.name in zone.proxied:
+        if rrset is not None and key.name in zone.records.proxied:
             ttl = rrset.ttl  # The provider does not allow changing the TTL of a proxied name.
         asked_ttl = None
         if owned_rrset and owned_rrset.asked_ttl == ttl and not (rrset and rrset.ttl == ttl):

@@ -24,20 +24,22 @@ def find_type_conflict(lb: LoadBalancer, zone: ZoneState) -> TypeConflict | None
     """
     name = lb.name
     cname_key = RRsetKey(lb.name, CNAME)
-    target = zone.cnames.get(name)
+    target = zone.records.cnames.get(name)
     if not lb.policy.is_cname:
         if target is None:
             return None
-        if cname_key in zone.rrsets:
+        if cname_key in zone.records.rrsets:
             return TypeConflict(cname_key, "cname", target)
-        is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
+        is_blocked = any((name, rtype) in zone.records.blockers for rtype in ADDRESS_RTYPES)
         return TypeConflict(cname_key, "blocker" if is_blocked else "unusual-cname", target)
-    if (blocker := zone.blockers.get(cname_key)) is not None and blocker.is_conflict:
+    if (blocker := zone.records.blockers.get(cname_key)) is not None and blocker.is_conflict:
         return TypeConflict(cname_key, "blocker")
-    if name == zone.name and not (name in zone.proxied or (lb.policy.proxied and target is None)):
+    if name == zone.name and not (
+        name in zone.records.proxied or (lb.policy.proxied and target is None)
+    ):
         return TypeConflict(cname_key, "apex")
-    if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
+    if any((name, rtype) in zone.records.rrsets for rtype in ADDRESS_RTYPES):
         return TypeConflict(cname_key, "addresses")
-    if target is not None and cname_key not in zone.rrsets:
+    if target is not None and cname_key not in zone.records.rrsets:
         return TypeConflict(cname_key, "alias", target)
     return None

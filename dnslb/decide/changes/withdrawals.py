@@ -57,7 +57,7 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     """
     lb = d.balancer.lb
     # Both address families count, because one may replace the other.
-    rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    rrsets = (draft.zone.records.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     published_ips = {value for rrset in rrsets if rrset for value in rrset.values}
     published_count = len(published_ips)
     max_share = lb.policy.max_withdraw
@@ -128,7 +128,7 @@ def _failures_after_path_change(
     new_path_addrs = draft.inputs.decisions.metadata.changed_path_addrs(lb.name) if lb.table else ()
     if not new_path_addrs:
         return frozenset(), frozenset()
-    rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+    rrsets = (draft.zone.records.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     dns_values = {value for rrset in rrsets if rrset for value in rrset.values}
     failing_ips = diff.balancer.unhealthy_addresses.intersection(new_path_addrs)
     ranking = sorted(failing_ips, key=lambda address: (address in dns_values, address))
@@ -233,10 +233,10 @@ def _fill_published_counts(
     unread_zones: set[str] = set()
     hidden_names: set[str] = set()
     for zone in zones:
-        if not zone.revision:
+        if not zone.records.revision:
             unread_zones.add(zone.name)
-        hidden_names |= zone.shadowed | zone.old_zones.keys()
-        for key, rrset in zone.rrsets.items():
+        hidden_names |= zone.records.shadowed | zone.records.old_zones.keys()
+        for key, rrset in zone.records.rrsets.items():
             counts_by_name[key.name] += len(rrset.values)
         yield
     for key, owned_rrset in write_ahead.owned.items() if unread_zones or hidden_names else ():
@@ -258,7 +258,7 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
     by_key = {d.key: d for diffs in draft.diff_groups for d in diffs}
     for balancer, key in draft.rrset_keys():
         episode = inputs.decisions.guard.episode(key)
-        rrset = zone.rrsets.get(key)
+        rrset = zone.records.rrsets.get(key)
         if episode is None or rrset is None:
             continue
         if (diff := by_key.get(key)) is None:

@@ -222,7 +222,9 @@ class Forecaster:
             sorted(names), self._parts.zones.name_zones.get
         ).items():
             if (zone := self._parts.zones.by_name.get(zone_name or "")) is not None:
-                entries = (self._copies_by_name.get(n) for n in zone_names if n in zone.names_read)
+                entries = (
+                    self._copies_by_name.get(n) for n in zone_names if n in zone.records.names_read
+                )
                 balancers = [entry.balancer for entry in entries if entry is not None]
                 drafts.append(run_to_completion(planner.build_draft(zone, balancers, inputs)))
         zones = self._parts.zones.by_name
@@ -244,7 +246,7 @@ class Forecaster:
         """Return the name's zone, if dnslb has read the name there."""
         zones = self._parts.zones
         zone = zones.by_name.get(zones.name_zones.get(name, ""))
-        return zone if zone is not None and name in zone.names_read else None
+        return zone if zone is not None and name in zone.records.names_read else None
 
     # -------------------------------------------------------------------------------------- results
 
@@ -255,7 +257,7 @@ class Forecaster:
             return self._without_plan(outcome)
         plan = plans_by_zone[zone.name]
         keys = [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
-        rrsets = {key: zone.rrsets.get(key) for key in keys}
+        rrsets = {key: zone.records.rrsets.get(key) for key in keys}
         before = _addresses_in(rrsets.values())
         rrsets |= {change.key: change.after for change in plan.changes if change.key.name == name}
         after = _addresses_in(rrsets.values())
@@ -264,7 +266,7 @@ class Forecaster:
             after=after,
             blocker="" if after == outcome.desired else self._describe_blocker(name, plan),
             delay="" if after == before else self._describe_delay(zone),
-            ttl=None if name in zone.actively_proxied_names else outcome.ttl,
+            ttl=None if name in zone.records.actively_proxied_names else outcome.ttl,
         )
 
     def _describe_selection(self, name: str) -> NameOutcome:
@@ -335,13 +337,12 @@ class Forecaster:
         return f"dnslb leaves these records as they are; see dnslbctl why {name}"
 
     def _describe_delay(self, zone: ZoneState) -> str:
-        if zone.current_failure is not None:
+        if zone.errors.current_failure is not None:
             return "the provider's last request for this zone failed"
         pass_context = self._parts.get_pass_context()
-        blocked_zone = copy.copy(zone)
-        blocked_zone.write_block = find_write_block(zone, pass_context)
-        text = describe_write_block(blocked_zone, pass_context.settings)
-        return text or ("" if zone.is_current else "the zone must be read again first")
+        block = find_write_block(zone, pass_context)
+        text = describe_write_block(block, pass_context.settings)
+        return text or ("" if zone.reads.is_current else "the zone must be read again first")
 
 
 def _with_own_containers(original: _T) -> _T:

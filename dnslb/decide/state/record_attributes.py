@@ -163,12 +163,14 @@ class RecordMetadata:
         name = change.key.name
         proxied = self._proxy_setting(name)
         attributes = self.attributes(change.key)
-        if change.before is not None and name in zone.proxied:
+        if change.before is not None and name in zone.records.proxied:
             # Leave the setting open: the provider reads it when it writes, and so notices if the
             # operator has turned the proxy off.
             proxied = None
         elif (
-            use_proxy is not None and not proxied and zone.rrsets.keys().isdisjoint(_keys_at(name))
+            use_proxy is not None
+            and not proxied
+            and zone.records.rrsets.keys().isdisjoint(_keys_at(name))
         ):
             proxied = use_proxy
         if proxied is None and not attributes:

@@ -106,13 +106,13 @@ class AlertCollector:
         ``problems`` are those of the zone's current plan.
         """
         provider = settings.provider_of(name)
-        failure = None if zone is None else zone.current_failure
+        failure = None if zone is None else zone.errors.current_failure
         for provider_name, streaks_by_zone in self._failing_zones.items():
             if failure is None or provider_name != provider.name:
                 streaks_by_zone.pop(name, None)
         if failure is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = failure
-        is_unwritable = zone is not None and failure is not None and not zone.refused_names
+        is_unwritable = zone is not None and failure is not None and not zone.errors.refused_names
         if is_unwritable != (name in self._unwritable_zones):
             self._unwritable_zones ^= {name}
             self._outages_cache_key = CacheKey()
@@ -126,8 +126,12 @@ class AlertCollector:
             alerts += map(problem_alert, problems)
         alerts += self._readiness_alerts.alerts(name, zone, settings)
         self._zone_alerts.replace_alerts(name, alerts)
-        self._outage_grouper.set_served(name, () if zone is None else zone.served_addresses)
-        self._outage_grouper.set_unconfirmed_ips(name, zone.unconfirmed_addresses() if zone else {})
+        self._outage_grouper.set_served(
+            name, () if zone is None else zone.verification.report.served_ips
+        )
+        self._outage_grouper.set_unconfirmed_ips(
+            name, zone.writes.unconfirmed_addresses() if zone else {}
+        )
         removed_ips = zone.possibly_removed_addresses() if zone else {}
         self._outage_grouper.set_possibly_removed_ips(name, removed_ips)
 

@@ -202,7 +202,7 @@ class BalancerPresenter:
         if ttl and was_raised and ttl == owned_ttl:
             return ttl, owned_ttl, ttl
         zone = self._zones.zone_of(name)
-        return ttl, owned_ttl, zone.ttl_min if zone else 0
+        return ttl, owned_ttl, zone.records.ttl_min if zone else 0
 
 
 def _describe_freeze(cause: str | type[Exception]) -> str:

@@ -154,7 +154,7 @@ class ChangeHistory:
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
         zone = state.name
-        block_reason = describe_write_block(state, settings)
+        block_reason = describe_write_block(state.writes.block, settings)
         zone_changes = self._changes_by_zone.setdefault(zone, _ZoneChanges())
         zone_changes.is_planned = True
         zone_changes.note_approvals(zone, plan)

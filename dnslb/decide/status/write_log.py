@@ -12,7 +12,7 @@ from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.status import explanations
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
-from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite
+from dnslb.decide.zones.zone_writes import Approvals, UnconfirmedWrite
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
     Change,

@@ -8,7 +8,8 @@ from dnslb.api import legacy_text
 from dnslb.decide.guard.startup_gate import GateState
 from dnslb.decide.status.plan_text import describe_gate_wait
 from dnslb.decide.zones.registry import UnservedReason
-from dnslb.decide.zones.zone import WriteBlockReason, ZoneState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.decide.zones.zone_writes import WriteBlockReason
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ZoneView
 
@@ -42,42 +43,44 @@ def describe_unserved(reason: UnservedReason) -> str:
     return f"not updated, because {_UNSERVED_TEXTS[reason.cause].format(reason.detail)}"
 
 
-def describe_write_block(zone: ZoneState, settings: Settings) -> str | None:
-    """Return why the zone's planned changes are not being sent, or None if nothing blocks them."""
-    if zone.write_block == "startup":
+def describe_write_block(block: WriteBlockReason | None, settings: Settings) -> str | None:
+    """Return why a zone's planned changes are not being sent, or None if nothing blocks them."""
+    if block == "startup":
         return describe_gate_wait(GateState.FIRST_ROUND, settings)
-    return None if zone.write_block is None else _WRITE_BLOCK_TEXTS[zone.write_block]
+    return None if block is None else _WRITE_BLOCK_TEXTS[block]
 
 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
-    failure_streak = zone.current_failure
+    failure_streak = zone.errors.current_failure
     provider = settings.provider_of(zone.name)
     return ZoneView(
         name=zone.name,
-        last_read_wall=zone.read_wall,
-        is_stale=not zone.is_current,
-        dormant_names=frozenset(zone.quarantine.dormant_names),
-        last_success_wall=zone.last_success_wall,
-        is_in_flight=bool(zone.plans_in_flight),
+        last_read_wall=zone.reads.last_wall,
+        is_stale=not zone.reads.is_current,
+        dormant_names=frozenset(zone.errors.quarantine.dormant_names),
+        last_success_wall=zone.writes.last_success_wall,
+        is_in_flight=bool(zone.writes.plans_in_flight),
         failure_count=failure_streak.failures if failure_streak else 0,
         error=failure_streak.error if failure_streak else None,
         failed_wall=failure_streak.last_failure_wall if failure_streak else None,
-        refused=zone.refused_names,
-        refused_ips_by_name=zone.quarantine.refused_addresses,
-        blocked=describe_write_block(zone, settings),
-        lagging=zone.lagging,
-        unqueried_servers=zone.unqueried,
-        lame_servers=zone.non_serving_servers,
-        unverified=provider.unverified or zone.unverified,
+        refused=zone.errors.refused_names,
+        refused_ips_by_name=zone.errors.quarantine.refused_addresses,
+        blocked=describe_write_block(zone.writes.block, settings),
+        lagging=zone.verification.report.lagging,
+        unqueried_servers=zone.verification.report.unasked,
+        lame_servers=zone.verification.report.not_serving,
+        unverified=provider.unverified or zone.verification.report.unverified,
         provider=provider.name,
         is_verified=provider.unverified is None and not provider.guesses,
-        served_ips=dict(zone.served_addresses),
-        is_confirmed=zone.is_fully_served,
-        propagating_names=zone.propagating_names,
-        confirmed_wall=zone.confirmed_wall,
-        vanished_until=zone.cached_until,
-        silent=zone.is_silent,
-        unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
-        proxied_lbs=zone.actively_proxied_names,
-        blockers=zone.all_blockers(settings),
+        served_ips=dict(zone.verification.report.served_ips),
+        is_confirmed=zone.verification.is_fully_served,
+        propagating_names=zone.verification.propagating_names,
+        confirmed_wall=zone.verification.confirmed_wall,
+        vanished_until=zone.records.cached_until,
+        silent=zone.verification.report.silent,
+        unconfirmed_names=frozenset(
+            key.name for key in (*zone.writes.keys_in_flight(), *zone.writes.unanswered)
+        ),
+        proxied_lbs=zone.records.actively_proxied_names,
+        blockers=zone.records.all_blockers(settings),
     )

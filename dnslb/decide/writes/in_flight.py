@@ -17,7 +17,8 @@ from dnslb.decide.writes.intents import WriteIntent
 from dnslb.decide.writes.listeners import ChangeListener, WriteListener
 from dnslb.decide.writes.verification import PropagationTracker, proxied_among
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite, ZoneState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.decide.zones.zone_writes import Approvals, UnconfirmedWrite
 from dnslb.errors import PlanRefused
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.current_time import Now
@@ -50,12 +51,20 @@ class InFlightWriteTracker:
         """Run the final safety check on a plan, and return its `ApplyPlan` action."""
         zone, plan, changes, _, ts = intent
         self._zones.changed.add(zone.name)
-        is_failover = any(change.key.name in zone.quarantine.failover_names for change in changes)
-        unseen_ids = frozenset(zone.plans_in_flight)
-        write_plan = Plan(
-            zone.name, tuple(changes), lease.term, zone.version, ts.boot, is_failover, unseen_ids
+        is_failover = any(
+            change.key.name in zone.errors.quarantine.failover_names for change in changes
         )
-        if write_plan.id in zone.plans_in_flight:
+        unseen_ids = frozenset(zone.writes.plans_in_flight)
+        write_plan = Plan(
+            zone.name,
+            tuple(changes),
+            lease.term,
+            zone.records.version,
+            ts.boot,
+            is_failover,
+            unseen_ids,
+        )
+        if write_plan.id in zone.writes.plans_in_flight:
             return []
         owned_names = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
         try:
@@ -63,9 +72,9 @@ class InFlightWriteTracker:
         except PlanRefused as error:
             plan.problems.append(UnsafePlan(zone.name, error))
             return []
-        zone.plans_in_flight[write_plan.id] = write_plan
         self._zones.pacer.record_write(zone.name)
-        zone.note_write(settings.provider_of(zone.name).capabilities.pause_s, now.mono)
+        min_pause_s = settings.provider_of(zone.name).capabilities.pause_s
+        zone.writes.begin(write_plan, min_pause_s, now.mono)
         # A write that omits an approved addition must not use up its approval.
         addresses = {v for c in changes for rr in (c.before, c.after) if rr for v in rr.values}
         approvals = {id_: entry for id_, entry in plan.approvals.items() if entry[1] <= addresses}
@@ -76,12 +85,9 @@ class InFlightWriteTracker:
 
     def finish_write(self, plan: Plan) -> bool:
         """Stop tracking a write, and return whether its outcome still counts."""
-        if (zone := self._zones.by_name.get(plan.zone)) is None:
+        zone = self._zones.by_name.get(plan.zone)
+        if zone is None or zone.writes.finish(plan):
             return True
-        zone.plans_in_flight.pop(plan.id, None)
-        if plan.id not in zone.abandoned_plan_ids:
-            return True
-        zone.abandoned_plan_ids.remove(plan.id)
         self._change_listener.record_superseded(plan)
         return False
 
@@ -94,12 +100,12 @@ class InFlightWriteTracker:
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return
         if failure.kind in ("unknown", "temporary", "unmarked"):
-            zone.record_unconfirmed_write(plan, approvals, failure.kind)
+            zone.writes.record_unconfirmed(plan, approvals, failure.kind)
         if failure.kind == "gated":
-            zone.defer_for_lease(now)
+            zone.errors.defer_for_lease(now)
         else:
             zone.record_write_failure(plan, failure, now)
-            self._zones.record_outage_failure(zone.name, zone.write_errors, failure)
+            self._zones.record_outage_failure(zone.name, zone.errors.write, failure)
 
     def record_receipt(
         self, plan: Plan, receipt: WriteReceipt, approvals: Approvals, now: Now
@@ -111,7 +117,7 @@ class InFlightWriteTracker:
             self._propagation.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
         if any(view.is_test_write for view in self._change_listener.record_applied(plan, now)):
             self._propagation.test_writes[plan.zone] = plan.id
-        self._record_as_owned(plan, receipt, () if zone is None else zone.keys_in_flight())
+        self._record_as_owned(plan, receipt, () if zone is None else zone.writes.keys_in_flight())
         changed_keys = {change.key for change in plan.changes}
         for approval_id, (key, addresses) in approvals.items():
             if key in changed_keys:
@@ -159,12 +165,14 @@ class InFlightWriteTracker:
         Their records are recorded as owned, even if a later plan has different values by now.
         """
         decisions = self._store.decisions
-        visible_keys = {key for key in zone.unanswered if key.name not in zone.shadowed}
+        visible_keys = {
+            key for key in zone.writes.unanswered if key.name not in zone.records.shadowed
+        }
         confirmed_writes: list[UnconfirmedWrite] = []
-        for key in sorted(visible_keys - zone.keys_in_flight()):
-            zone_rrset = zone.rrsets.get(key)
+        for key in sorted(visible_keys - zone.writes.keys_in_flight()):
+            zone_rrset = zone.records.rrsets.get(key)
             owned_rrset = decisions.owned.get(key)
-            tries = reversed(zone.unanswered.pop(key))
+            tries = reversed(zone.writes.pop_unanswered(key))
             match = next((write for write in tries if write.change.is_applied_in(zone_rrset)), None)
             if match is None:
                 continue

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from dnslb.decide.changes.zone_plan import ZonePlan
-from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite, ZoneState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.decide.zones.zone_writes import Approvals, UnconfirmedWrite
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
     ConfirmedRRset,

@@ -80,11 +80,13 @@ class RelocatedOwnershipResolver:
                 continue
             is_owner_unknown = name in decisions.zones_with_unknown_ownership
             if not self._settings.provider_of(name).capabilities.marked:
-                zone.is_ownership_unknown = False
+                zone.marker.set_ownership_unknown(False)
                 continue
-            zone.is_ownership_unknown = is_owner_unknown or name in self._not_owned_version_by_zone
+            zone.marker.set_ownership_unknown(
+                is_owner_unknown or name in self._not_owned_version_by_zone
+            )
             is_reading = name in self._marker_reads_in_flight
-            if is_owner_unknown and not is_reading and now.mono >= zone.backoff_end_mono:
+            if is_owner_unknown and not is_reading and now.mono >= zone.errors.backoff_end_mono:
                 due_zones.append(name)
         self._marker_reads_in_flight.update(due_zones)
         return [ReadMarker(name) for name in sorted(due_zones)]
@@ -96,11 +98,11 @@ class RelocatedOwnershipResolver:
         if zone is None or zone.name not in self._store.decisions.zones_with_unknown_ownership:
             return frozenset()
         if event.failure is not None:
-            zone.record_marker_failure(event.failure, now)
+            zone.errors.record_marker_failure(event.failure, now)
             self._zones.recheck_zone_after_refusal(zone.name, event.failure)
             self._listener.on_marker_failed(zone.name, event.failure, now, is_claim=False)
             return frozenset()
-        zone.marker_errors = None
+        zone.errors.clear_marker_failures()
         token = event.token
         set_aside_keys = self._store.decisions.relocated_rrsets(zone.name).keys()
         # A marker with `UNOWNED_EPOCH` does not prove that the records are ours, because an
@@ -146,24 +148,27 @@ class RelocatedOwnershipResolver:
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
         for name in [n for n, z in self.zone_by_listed_name.items() if z == zone.name]:
-            if name in zone.names_read:
+            if name in zone.records.names_read:
                 del self.zone_by_listed_name[name]
-                for key, rrset in zone.rrsets.items():
+                for key, rrset in zone.records.rrsets.items():
                     if key.name == name and name not in self._settings.by_name:
                         owned = OwnedRRset(zone.name, rrset.ttl, rrset.values, release="listed")
                         decisions.set_owned(key, owned)
         if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
         set_aside_rrsets = decisions.relocated_rrsets(zone.name)
-        visible_names = zone.names_read - zone.shadowed
+        visible_names = zone.records.names_read - zone.records.shadowed
         changed_keys = {
             key
             for key, owned in set_aside_rrsets.items()
-            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), owned)
+            if key.name in visible_names
+            and not matches_our_write(zone.records.rrsets.get(key), owned)
         }
         unchanged_keys = set_aside_rrsets.keys() - changed_keys
         # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.
-        has_proof = any(key in zone.rrsets for key in unchanged_keys if key.name in visible_names)
+        has_proof = any(
+            key in zone.records.rrsets for key in unchanged_keys if key.name in visible_names
+        )
         if not has_proof:
             decisions.keep_abandoned_rrsets(zone.name)
         self._resolve_ownership(zone, unchanged_keys if has_proof else frozenset(), now)

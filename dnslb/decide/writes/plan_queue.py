@@ -113,9 +113,11 @@ class PlanQueue:
     def has_planned(self, name: str) -> bool:
         """Return whether a load balancer was compared with DNS since its last evaluation."""
         zone = self._zones.zone_of(name)
-        if zone is None or not zone.is_current or name not in zone.names_read:
+        if zone is None or not zone.reads.is_current or name not in zone.records.names_read:
             return False
-        return name not in zone.shadowed and not any(zone.name in stage for stage in self._stages)
+        return name not in zone.records.shadowed and not any(
+            zone.name in stage for stage in self._stages
+        )
 
     def enqueue_changed_zones(
         self, evaluated_names: Iterable[str], inputs: PlanningInputs, cache_key: tuple[object, ...]
@@ -173,7 +175,9 @@ class PlanQueue:
         """Yield the zones in which a failover waits for the claim or read in progress."""
         for name in sorted(changed_zones) if self._failing_names else ():
             zone = self._zones.by_name.get(name)
-            is_busy = zone is not None and (zone.is_reading or zone.pending_token is not None)
+            is_busy = zone is not None and (
+                zone.reads.is_in_flight or zone.marker.pending_token is not None
+            )
             if is_busy and not self._failing_names.isdisjoint(self._unsynced_names.get(name, ())):
                 yield name
 
@@ -188,9 +192,9 @@ class PlanQueue:
         """
         name = balancer.lb.name
         decisions = inputs.decisions
-        if balancer.freeze_cause is not None or not zone.is_current or zone.has_write_due:
+        if balancer.freeze_cause is not None or not zone.reads.is_current or zone.has_write_due:
             return False
-        if name in self._unsynced_names.get(zone.name, ()) or name not in zone.names_read:
+        if name in self._unsynced_names.get(zone.name, ()) or name not in zone.records.names_read:
             return False
         if find_type_conflict(balancer.lb, zone) is not None:
             return False
@@ -204,7 +208,7 @@ class PlanQueue:
         differences, matching_keys = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
         return not differences and all(
             decisions.guard.episode(key) is None
-            and (rrset := zone.rrsets.get(key)) is not None
+            and (rrset := zone.records.rrsets.get(key)) is not None
             and (owned := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, owned)
             for key in matching_keys
         )
@@ -241,11 +245,12 @@ class PlanQueue:
                 self._incomplete_zones.add(name)
                 if name in self.withdrawing_zones:
                     self._balancers.queue.mark_urgent(self._zones.names_in(name))
-            elif (has_work or zone.quarantine.dormant_names) and zone.is_current:
+            elif (has_work or zone.errors.quarantine.dormant_names) and zone.reads.is_current:
                 balancers = [
                     balancer
                     for lb_name, balancer in self._unsynced_balancers(name)
-                    if self._zones.name_zones.get(lb_name) == name and lb_name in zone.names_read
+                    if self._zones.name_zones.get(lb_name) == name
+                    and lb_name in zone.records.names_read
                 ]
                 budget -= 1 + len(balancers)
                 yield zone, balancers
@@ -287,7 +292,7 @@ class PlanQueue:
         """Keep a zone's plan, its out-of-sync names and its next due time for later passes."""
         name = zone.name
         self._zones.changed.add(name)
-        unread_names = self._unsynced_names.pop(name, set()) - zone.names_read
+        unread_names = self._unsynced_names.pop(name, set()) - zone.records.names_read
         if unsynced_names := plan.unsynced_names | unread_names & self._zones.names_in(name):
             self._unsynced_names[name] = unsynced_names
         else:
@@ -308,7 +313,7 @@ class PlanQueue:
         zone = self._zones.by_name.get(written_plan.zone)
         plan = self.plans.get(written_plan.zone)
         names = self._unsynced_names.get(written_plan.zone)
-        if zone is None or names is None or plan is None or zone.plans_in_flight:
+        if zone is None or names is None or plan is None or zone.writes.plans_in_flight:
             return
         if plan.queued_changes or plan.held_changes or plan.problems:
             return

@@ -19,7 +19,7 @@ from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipReso
 from dnslb.decide.writes.verification import proxied_among
 from dnslb.decide.writes.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.zone import Approvals
+from dnslb.decide.zones.zone_writes import Approvals
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure, WriteOutcome
 from dnslb.model.election.lease import FencingToken
@@ -58,7 +58,7 @@ class ProviderResultHandler:
         self._zones.changed.add(event.zone)
         zone = self._zones.by_name.get(event.zone)
         failure = event.failure
-        if zone is None or zone.pending_token != event.token:
+        if zone is None or zone.marker.pending_token != event.token:
             return
         zone.record_marker_claim(event.token, failure, now)
         if failure is None:
@@ -66,7 +66,7 @@ class ProviderResultHandler:
             self._ownership_resolver.record_listed_names(zone, event.names)
             self._listener.on_marker_claimed(zone.name)
         elif failure.kind != "gated":
-            self._zones.record_outage_failure(zone.name, zone.marker_errors, failure)
+            self._zones.record_outage_failure(zone.name, zone.errors.marker, failure)
             self._zones.recheck_zone_after_refusal(zone.name, failure)
             self._listener.on_marker_failed(zone.name, failure, now, is_claim=True)
             self._stop_if_fenced(failure, now)
@@ -84,8 +84,8 @@ class ProviderResultHandler:
         That claim then determines which instance owns the zone (`safety.md` 2.2).
         """
         zone = self._zones.by_name.get(name)
-        if zone is not None and zone.fence not in (None, token):
-            zone.fence = None
+        if zone is not None and zone.marker.token not in (None, token):
+            zone.marker.invalidate()
 
     def on_zone_read(self, event: ZoneRead, now: Now) -> None:
         result = event.outcome.result
@@ -95,7 +95,7 @@ class ProviderResultHandler:
             return
         if isinstance(result, Failure):
             zone.record_read_failure(result, now)
-            self._zones.record_outage_failure(zone.name, zone.read_errors, result)
+            self._zones.record_outage_failure(zone.name, zone.errors.read, result)
             self._zones.recheck_zone_after_refusal(zone.name, result)
             self._listener.on_read_failed(zone.name, result, now)
             self._stop_if_fenced(result, now)
@@ -105,16 +105,18 @@ class ProviderResultHandler:
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
             balancers = self._balancers.by_name
-            old_names = zone.names_read & result.names
+            old_names = zone.records.names_read & result.names
             lb_names = (name for name in names if name in balancers)
             names = [n for n in lb_names if not (n in old_names and balancers[n].is_idle)]
-        known_names = zone.names_read
-        known_rrsets = zone.rrsets
+        known_names = zone.records.names_read
+        known_rrsets = zone.records.rrsets
         if zone.record_reading(result, now):
             if result.includes_marker:
                 self._reclaim_if_marker_changed(zone.name, result.marker)
             self._ownership_resolver.record_reading(zone, now)
-            self._store.decisions.store_attrs(zone.rrsets.values(), zone.proxied, result.attributes)
+            self._store.decisions.store_attrs(
+                zone.records.rrsets.values(), zone.records.proxied, result.attributes
+            )
             self._write_dispatcher.in_flight.confirm_unacknowledged_writes(zone, now)
             released_records = self._write_dispatcher.released_records
             released_records.record_reading(zone, known_names, known_rrsets, now)

@@ -56,9 +56,9 @@ class ReleasedRecordWatcher:
         self._names = {key.name for key, owned in decisions.owned.items() if owned.release}
         for name in sorted(self._names):
             zone = self._zones.zone_of(name)
-            if zone is None or not zone.is_current:
+            if zone is None or not zone.reads.is_current:
                 continue
-            self._give_up_if_edited(zone, name, zone.rrsets, now)
+            self._give_up_if_edited(zone, name, zone.records.rrsets, now)
             if name in settings.by_name and name not in old_lbs:
                 self._zones.mark_possibly_changed([zone.name])
 
@@ -75,9 +75,9 @@ class ReleasedRecordWatcher:
     ) -> None:
         """Judge the marked names of a zone that was just read, given what was known before."""
         decisions = self._store.decisions
-        for name in sorted(self._names & zone.names_read):
+        for name in sorted(self._names & zone.records.names_read):
             self._give_up_if_edited(
-                zone, name, old_rrsets if name in old_names else zone.rrsets, now
+                zone, name, old_rrsets if name in old_names else zone.records.rrsets, now
             )
             if name in self._zones.settings.by_name:
                 self._names.discard(name)
@@ -96,21 +96,22 @@ class ReleasedRecordWatcher:
             return
         # A requested deletion reports the edit itself, and keeps doing so until it is cancelled.
         is_deleting = name in self._store.operator.deletions and name not in self._settings.by_name
-        if is_deleting or name in zone.shadowed:
+        if is_deleting or name in zone.records.shadowed:
             return
         # A new process has no earlier reading, but can tell that our records were replaced.
         is_edited = not all(
-            matches_our_write(zone.rrsets.get(key), decisions.owned[key]) for key in owned_keys
+            matches_our_write(zone.records.rrsets.get(key), decisions.owned[key])
+            for key in owned_keys
         )
         foreign_values = [
             value
             for key in keys
-            if (rrset := zone.rrsets.get(key)) is not None
+            if (rrset := zone.records.rrsets.get(key)) is not None
             and not matches_our_write(rrset, decisions.owned.get(key))
             and (is_edited or rrset != old_rrsets.get(key))
             for value in rrset.values
         ]
-        if foreign_values and zone.keys_in_flight().isdisjoint(keys):
+        if foreign_values and zone.writes.keys_in_flight().isdisjoint(keys):
             for key in owned_keys:
                 decisions.set_owned(key, None)
             self._zones.changed.add(zone.name)

@@ -40,9 +40,9 @@ def proxied_among(zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> l
     No DNS query can show their values, so the provider's API is their only verification.
     """
     return [
-        ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+        ExpectedRRset(key, zone.records.rrsets.get(key), plan_id, now.mono, now.wall)
         for key, plan_id in plans.items()
-        if key.name in zone.actively_proxied_names
+        if key.name in zone.records.actively_proxied_names
     ]
 
 
@@ -97,13 +97,13 @@ class PropagationTracker:
         the new records.
         """
         if (skip_reason := self._settings.provider_of(zone.name).unverified) is not None:
-            zone.unverified = skip_reason
+            zone.verification.mark_unverified(skip_reason)
             return
         self._last_write_mono = now.mono
         expected_rrsets = self._expected.setdefault(zone.name, {})
         for key, plan_id in plan_ids.items():
-            if key.name not in zone.actively_proxied_names:
-                rrset = zone.rrsets.get(key)
+            if key.name not in zone.records.actively_proxied_names:
+                rrset = zone.records.rrsets.get(key)
                 expected_rrsets[key] = ExpectedRRset(key, rrset, plan_id, now.mono, now.wall)
                 self._withdrawal_times.note_own_write(key, rrset, now)
         self._changed_zones.add(zone.name)
@@ -117,7 +117,7 @@ class PropagationTracker:
         return {
             str(key): expectation.applied_mono
             for name, expectations in self._expected.items()
-            if name in zones_by_name and zones_by_name[name].lagging
+            if name in zones_by_name and zones_by_name[name].verification.report.lagging
             for key, expectation in expectations.items()
             if key in self._withdrawal_times
         }
@@ -128,13 +128,17 @@ class PropagationTracker:
         for key in keys:
             zone = self._zones.zone_of(key.name)
             if zone is not None and zone.name not in served_by_zone:
-                served_by_zone[zone.name] = dict(zone.served_addresses)
+                served_by_zone[zone.name] = dict(zone.verification.report.served_ips)
             if zone is None or key not in served_by_zone[zone.name]:
                 yield self._withdrawal_times.stored_response(key)
                 continue
-            rrset = zone.rrsets.get(key)
+            rrset = zone.records.rrsets.get(key)
             values = set(served_by_zone[zone.name][key]).difference(rrset.values if rrset else ())
-            servers = (lag.server for lag in zone.lagging if lag.was_outdated or not lag.silent)
+            servers = (
+                lag.server
+                for lag in zone.verification.report.lagging
+                if lag.was_outdated or not lag.silent
+            )
             yield LastResponse(tuple(sorted(servers)) if values else (), tuple(sorted(values)))
 
     def is_unverified(self, row_key: str) -> bool:
@@ -166,14 +170,14 @@ class PropagationTracker:
             if zone is None or not is_leader:
                 self._expected[name] = {}
                 self._changed_zones.add(name)
-            elif zone.revision != self._revision_by_zone.get(name):
-                self._revision_by_zone[name] = zone.revision
+            elif zone.records.revision != self._revision_by_zone.get(name):
+                self._revision_by_zone[name] = zone.records.revision
                 self._drop_mismatched(zone)
         for name in changed_zones:
             if (zone := zones_by_name.get(name)) is not None:
                 is_queued = name in self._initially_queued_zones
                 pending_names = frozenset(key.name for key in self._expected.get(name, ()))
-                zone.propagating_names = pending_names if is_queued else None
+                zone.verification.set_propagating_names(pending_names if is_queued else None)
         if is_leader and changed_zones:
             self._start_old_ttl_countdowns(now)
 
@@ -190,11 +194,19 @@ class PropagationTracker:
 
     def _serves_lower_ttl(self, ttl: int, key: RRsetKey, zone: ZoneState) -> bool:
         """Return whether an RRset's TTL is below ``ttl`` on all servers that dnslb can query."""
-        rrset = zone.rrsets.get(key)
-        if zone.is_stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
+        rrset = zone.records.rrsets.get(key)
+        if (
+            zone.reads.is_stale
+            or key.name not in zone.records.names_read
+            or (rrset and rrset.ttl >= ttl)
+        ):
             return False
-        unverified_reason = self._settings.provider_of(zone.name).unverified or zone.unverified
-        return unverified_reason is not None or (zone.is_fully_served and not zone.lagging)
+        unverified_reason = (
+            self._settings.provider_of(zone.name).unverified or zone.verification.report.unverified
+        )
+        return unverified_reason is not None or (
+            zone.verification.is_fully_served and not zone.verification.report.lagging
+        )
 
     def due_actions(self, has_backlog: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.
@@ -219,12 +231,7 @@ class PropagationTracker:
             self._watched_zones.discard(name)
             zone = zones_by_name.get(name)
             if zone is not None and name in due_zones:
-                zone.lagging = ()
-                zone.unqueried = ()
-                zone.unverified = None
-                zone.served_addresses = ()
-                zone.is_silent = False
-                zone.non_serving_servers = ()
+                zone.verification.forget_report()
         return actions
 
     def _select_zones(self, has_backlog: bool, now: Now) -> set[str]:
@@ -265,22 +272,22 @@ class PropagationTracker:
             if self._settings.provider_of(name).unverified is not None:
                 self._initially_queued_zones.add(name)
                 continue
-            if zone.is_stale or zone.read_mono is None:
+            if zone.reads.is_stale or zone.reads.last_mono is None:
                 continue
             self._initially_queued_zones.add(name)
             expected_rrsets = self._expected.get(name, {})
-            for key, rrset in zone.rrsets.items():
+            for key, rrset in zone.records.rrsets.items():
                 yield
                 lb = self._settings.by_name.get(key.name)
                 if key in expected_rrsets or lb is None or key.rtype not in lb.rtypes:
                     continue
-                if key.name in zone.actively_proxied_names:
+                if key.name in zone.records.actively_proxied_names:
                     continue
                 if (owned_rrset := owned.get(key)) is None or matches_our_write(rrset, owned_rrset):
                     expected_rrsets[key] = times.expect_existing(key, rrset, now)
                     self._changed_zones.add(name)
                 for sibling in (RRsetKey(key.name, rtype) for rtype in lb.rtypes):
-                    if sibling in times and sibling not in zone.rrsets:
+                    if sibling in times and sibling not in zone.records.rrsets:
                         expectation = times.expect_existing(sibling, None, now)
                         expected_rrsets.setdefault(sibling, expectation)
                         self._changed_zones.add(name)
@@ -291,12 +298,14 @@ class PropagationTracker:
         """Resume verifying the withdrawals of names that were not configured for a while."""
         for key in sorted(self._returned_keys):
             zone = self._zones.zone_of(key.name)
-            if zone is None or zone.is_stale or key.name not in zone.names_read:
+            if zone is None or zone.reads.is_stale or key.name not in zone.records.names_read:
                 continue
             self._returned_keys.remove(key)
             is_verified = self._settings.provider_of(zone.name).unverified is None
-            if is_verified and key.name not in zone.actively_proxied_names:
-                expectation = self._withdrawal_times.expect_existing(key, zone.rrsets.get(key), now)
+            if is_verified and key.name not in zone.records.actively_proxied_names:
+                expectation = self._withdrawal_times.expect_existing(
+                    key, zone.records.rrsets.get(key), now
+                )
                 self._expected.setdefault(zone.name, {}).setdefault(key, expectation)
                 self._changed_zones.add(zone.name)
 
@@ -306,7 +315,10 @@ class PropagationTracker:
         """
         expected_rrsets = self._expected[zone.name]
         for key, expectation in list(expected_rrsets.items()):
-            if zone.rrsets.get(key) != expectation.rrset or key.name in zone.actively_proxied_names:
+            if (
+                zone.records.rrsets.get(key) != expectation.rrset
+                or key.name in zone.records.actively_proxied_names
+            ):
                 del expected_rrsets[key]
                 self._changed_zones.add(zone.name)
 
@@ -320,15 +332,7 @@ class PropagationTracker:
         for confirmation in confirmations:
             del expectations[confirmation.expected.key]
             if confirmation.expected.plan_id is None:
-                zone.confirmed_wall = now.wall
+                zone.verification.confirm_earlier_record(now)
         self._listener.on_verified(confirmations, self.test_writes.get(zone.name), now)
-        self._listener.on_lag_report(report, zone.overdue_servers, now)
-        # An overdue server has caught up only when it lacks no change at all, even a recent one.
-        lags = (lag for lag in report.lagging if lag.overdue or lag.server in zone.overdue_servers)
-        zone.overdue_servers = frozenset(lag.server for lag in lags)
-        zone.lagging = report.lagging
-        zone.unqueried = report.unasked
-        zone.is_silent = report.silent
-        zone.unverified = report.unverified
-        zone.served_addresses = report.served_ips
-        zone.non_serving_servers = report.not_serving
+        self._listener.on_lag_report(report, zone.verification.overdue_servers, now)
+        zone.verification.record_report(report)

@@ -27,7 +27,8 @@ from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.released_records import ReleasedRecordWatcher
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.zone import WriteBlockReason, ZoneState
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.decide.zones.zone_writes import WriteBlockReason
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, RRsetKey
 from dnslb.model.election.lease import Lease
@@ -72,16 +73,18 @@ def find_write_block(zone: ZoneState, context: PassContext) -> WriteBlockReason 
         return "no-lease"
     if context.gate.blocks_writes:
         return "startup"
-    if settings.provider_of(zone.name).capabilities.marked and zone.fence != lease.token:
+    if settings.provider_of(zone.name).capabilities.marked and zone.marker.token != lease.token:
         return "unclaimed"
-    if zone.plans_in_flight:
+    if zone.writes.plans_in_flight:
         # A failover takes the place of a queued routine plan.
-        *earlier_plans, newest_plan = zone.plans_in_flight.values()
-        may_replace = bool(zone.quarantine.failover_names) and not newest_plan.is_failover
+        *earlier_plans, newest_plan = zone.writes.plans_in_flight.values()
+        may_replace = bool(zone.errors.quarantine.failover_names) and not newest_plan.is_failover
         return "in-flight" if earlier_plans and not may_replace else None
-    if now.mono < zone.backoff_end_mono:
+    if now.mono < zone.errors.backoff_end_mono:
         return "back-off"
-    return "interval" if now.mono < zone.next_write_mono(settings.upload_interval_s) else None
+    return (
+        "interval" if now.mono < zone.writes.next_write_mono(settings.upload_interval_s) else None
+    )
 
 
 def _leaves_enough_addresses(
@@ -91,7 +94,7 @@ def _leaves_enough_addresses(
     balancer = balancers_by_name[changes[0].key.name]
     lb = balancer.lb
     desired = set(balancer.choice.addresses)
-    by_type = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
+    by_type = {rtype: zone.records.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
     by_type |= {change.key.rtype: change.after for change in changes}
     addresses = desired.intersection(v for rrset in by_type.values() if rrset for v in rrset.values)
     has_healthy = not addresses.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
@@ -187,7 +190,7 @@ class WriteDispatcher:
             plan = yield from self.planner.finish(draft, kept_ips_by_key)
             if changes := self._adopt_plan(zone, plan, context):
                 zone_plans.append((zone, plan, changes))
-            elif zone.plans_in_flight and not (plan.changes or plan.queued_changes):
+            elif zone.writes.plans_in_flight and not (plan.changes or plan.queued_changes):
                 actions.append(CancelWrite(zone.name))
         if lease is None:
             return []
@@ -268,14 +271,14 @@ class WriteDispatcher:
             if change.key not in plan.repair_keys
             and self.queue.is_any_out_of_service(change.key.name, change.withdrawals)
         }
-        quarantine = zone.quarantine
+        quarantine = zone.errors.quarantine
         quarantine.set_pending(plan.changes, failover_names, context.now, self._undecided_addresses)
         # Only another plan can show that a dormant withdrawal has become unnecessary.
         plan.unsynced_names |= quarantine.dormant_names
         plan.replan_mono = min(plan.replan_mono, quarantine.dormant_until_mono)
         self.queue.record_plan(zone, plan)
-        zone.write_block = find_write_block(zone, context) if plan.changes else None
-        changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
+        zone.writes.set_block(find_write_block(zone, context) if plan.changes else None)
+        changes = self._select_sendable(zone, plan, context) if zone.writes.block is None else []
         changes = [c for c in changes if not self.released_records.awaits_read(c.key.name)]
         self._change_listener.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
@@ -301,12 +304,12 @@ class WriteDispatcher:
         now = context.now
         leaves_enough = partial(_leaves_enough_addresses, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
-        changes = zone.quarantine.select_changes(now, leaves_enough, batch_max)
-        if plan.changes and not changes and zone.write_errors:
-            zone.write_block = "back-off"
+        changes = zone.errors.quarantine.select_changes(now, leaves_enough, batch_max)
+        if plan.changes and not changes and zone.errors.write:
+            zone.writes.set_block("back-off")
         repair_names: set[str] = set()
         if plan.repair_keys:
-            paced_keys = plan.repair_keys - zone.keys_in_flight()
+            paced_keys = plan.repair_keys - zone.writes.keys_in_flight()
             urgent_names = {change.key.name for change in changes if change.key not in paced_keys}
             repair_names = {key.name for key in paced_keys} - urgent_names
         admitted = self._zones.pacer.admit_changes(zone.name, changes, repair_names, now.mono)
@@ -316,9 +319,11 @@ class WriteDispatcher:
             # again without them.
             skipped_names = {key.name for key in plan.repair_keys}
             skipped_names -= {c.key.name for c in plan.changes if c.key not in plan.repair_keys}
-            admitted = zone.quarantine.select_changes(now, leaves_enough, batch_max, skipped_names)
+            admitted = zone.errors.quarantine.select_changes(
+                now, leaves_enough, batch_max, skipped_names
+            )
             admitted = [change for change in admitted if change.key not in plan.repair_keys]
-            zone.write_block = None if admitted else "rate-limit"
+            zone.writes.set_block(None if admitted else "rate-limit")
         return admitted
 
     def _propose_decisions(self, now: Now) -> list[Commit]:

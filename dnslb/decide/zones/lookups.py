@@ -109,9 +109,11 @@ class ZoneLookupScheduler:
 
     def wait_until_mono(self, provider: str, zone: ZoneState) -> float:
         """Return the time until which a zone's requests wait for its provider's lookups."""
-        if not self.in_flight_counts[provider] or (zone.is_stale and zone.read_mono is not None):
+        if not self.in_flight_counts[provider] or (
+            zone.reads.is_stale and zone.reads.last_mono is not None
+        ):
             return float("-inf")
-        read_mono = float("-inf") if zone.read_mono is None else zone.read_mono
+        read_mono = float("-inf") if zone.reads.last_mono is None else zone.reads.last_mono
         return max(self._started_mono_by_provider[provider], read_mono) + _LOOKUP_WAIT_S_MAX
 
     def record_missing_zone(self, name: str, now: Now) -> None:

@@ -74,7 +74,7 @@ class ZoneRegistry:
         get_new = settings.provider_of
         moved_zones = [zone for zone in self.by_name if get_old(zone).place != get_new(zone).place]
         for zone in moved_zones:
-            self.by_name[zone].abandon_writes_in_flight()
+            self.by_name[zone].writes.abandon()
         return moved_zones
 
     def _recheck_new_rtypes(self, old_settings: Settings) -> None:
@@ -151,12 +151,12 @@ class ZoneRegistry:
         if zone not in self.by_name:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
         if old_zone is not None and old_zone != zone:
-            self.by_name[zone].old_zones[name] = old_zone
+            self.by_name[zone].records.record_moved_name(name, old_zone)
         self.changed.add(zone)
 
     def _drop_empty_zones(self) -> None:
         for zone in [z for z, names in self.names_by_zone.items() if not names]:
-            if not self.by_name[zone].plans_in_flight:
+            if not self.by_name[zone].writes.plans_in_flight:
                 del self.names_by_zone[zone], self.by_name[zone]
                 self.pacer.forget_zone(zone)
                 self.changed.add(zone)
@@ -203,7 +203,8 @@ class ZoneRegistry:
                 self.repeat_lookups(self.names_in(old_zone))
         elif old_zone is not None:
             self.lookups.remove(name)
-            self.by_name[old_zone].is_missing |= result is None
+            if result is None:
+                self.by_name[old_zone].records.mark_missing()
         elif result is None:
             self.lookups.record_missing_zone(name, now)
         else:
@@ -249,7 +250,7 @@ class ZoneRegistry:
     def has_addresses(self, name: str) -> bool:
         """Return whether ``name`` is known to have address records that could be withdrawn."""
         zone = self.zone_of(name)
-        return zone is not None and any((name, t) in zone.rrsets for t in MANAGED_RTYPES)
+        return zone is not None and any((name, t) in zone.records.rrsets for t in MANAGED_RTYPES)
 
     def prioritize_read(self, zone: str) -> None:
         """Exempt the zone's next read from rate limit pacing, since a change is waiting for it."""
@@ -316,20 +317,23 @@ class ZoneRegistry:
     def schedule_reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.name_zones.get(name, name) for name in names} & self.by_name.keys():
-            self.by_name[name].is_stale = True
+            self.by_name[name].reads.mark_stale()
         self.repeat_lookups(self.name_zones)
         self.end_backoff()
 
     def end_backoff(self) -> None:
         """End all back-off, because a failure's cause may be gone."""
         for zone in self.by_name.values():
-            if zone.is_stale or zone.backoff_end_mono > float("-inf") or zone.current_failure:
+            if (
+                zone.reads.is_stale
+                or zone.errors.backoff_end_mono > float("-inf")
+                or zone.errors.current_failure
+            ):
                 self._retry_now(zone)
         self.lookups.end_backoff()
 
     def _retry_now(self, zone: ZoneState) -> None:
-        zone.backoff_end_mono = float("-inf")
-        zone.quarantine.end_backoff()
+        zone.errors.end_backoff()
         self.changed.add(zone.name)
 
     def not_served_reason(self, name: str) -> UnservedReason | None:
@@ -337,25 +341,27 @@ class ZoneRegistry:
         zone = self.zone_of(name)
         if zone is None:
             return self._no_zone_reason(name)
-        if zone.is_missing or name in zone.old_zones:
-            return UnservedReason("deleted" if zone.is_missing else "moved", zone.name)
-        if name in zone.shadowed:
+        if zone.records.is_missing or name in zone.records.old_zones:
+            return UnservedReason("deleted" if zone.records.is_missing else "moved", zone.name)
+        if name in zone.records.shadowed:
             return UnservedReason("hidden", zone.name)
         lb = self.settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
-            if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
+            if any((name, rtype) in zone.records.rrsets for rtype in ADDRESS_RTYPES):
                 return UnservedReason("addresses")
-            if (name, CNAME) in zone.rrsets:
+            if (name, CNAME) in zone.records.rrsets:
                 return None
-            if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
+            if (
+                blocker := zone.records.blockers.get(RRsetKey(name, CNAME))
+            ) and blocker.is_conflict:
                 return UnservedReason("no-cname")
-        if name not in zone.cnames:
+        if name not in zone.records.cnames:
             return None
-        is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
-        if is_blocked and (name, CNAME) not in zone.rrsets:
+        is_blocked = any((name, rtype) in zone.records.blockers for rtype in ADDRESS_RTYPES)
+        if is_blocked and (name, CNAME) not in zone.records.rrsets:
             # The record may have a provider-specific type, such as ALIAS or LUA.
             return UnservedReason("alias")
-        return UnservedReason("cname", zone.cnames[name].removesuffix("."))
+        return UnservedReason("cname", zone.records.cnames[name].removesuffix("."))
 
     def _no_zone_reason(self, name: str) -> UnservedReason | None:
         if (lookup := self.lookups.by_name.get(name)) and lookup.streak is not None:
@@ -379,21 +385,27 @@ class ZoneRegistry:
         read yet.
         """
         zone = self.zone_of(name)
-        return zone is not None and (zone.is_missing or name in zone.old_zones)
+        return zone is not None and (zone.records.is_missing or name in zone.records.old_zones)
 
     def published_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses at ``name`` as last read or written; None if it was never read."""
         zone = self.zone_of(name)
-        if zone is None or name not in zone.names_read:
+        if zone is None or name not in zone.records.names_read:
             return None
-        if name in zone.shadowed:
+        if name in zone.records.shadowed:
             return ()
         keys = self._managed_rrset_keys(name)
-        return tuple(v for key in keys if key in zone.rrsets for v in zone.rrsets[key].values)
+        return tuple(
+            v for key in keys if key in zone.records.rrsets for v in zone.records.rrsets[key].values
+        )
 
     def ttl(self, name: str) -> int | None:
         """Return the TTL of the address records at ``name`` as last read or written, or None."""
         zone = self.zone_of(name)
         keys = self._managed_rrset_keys(name)
-        ttls = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
+        ttls = (
+            [zone.records.rrsets[key].ttl for key in keys if key in zone.records.rrsets]
+            if zone
+            else []
+        )
         return max(ttls, default=None)

@@ -92,12 +92,20 @@ class RequestScheduler:
                 break
             self._zones.zones_to_request.remove(name)
             zone = self._zones.by_name.get(name)
-            if zone is None or zone.is_ownership_unknown or not self._zones.names_by_zone.get(name):
+            if (
+                zone is None
+                or zone.marker.is_ownership_unknown
+                or not self._zones.names_by_zone.get(name)
+            ):
                 continue
             provider = settings.provider_of(name).name
             if (wait_until_mono := lookups.wait_until_mono(provider, zone)) > now.mono:
                 self._waiting_zones[provider].put(name, wait_until_mono)
-            elif token is not None and zone.fence != token and self._may_claim_marker(name, pauses):
+            elif (
+                token is not None
+                and zone.marker.token != token
+                and self._may_claim_marker(name, pauses)
+            ):
                 actions += self._start_claim(zone, token, now.mono)
             else:
                 actions += self._start_read(zone, now.mono)
@@ -119,7 +127,7 @@ class RequestScheduler:
         """Return the request to claim the zone's ownership marker, if that is due."""
         if not zone.needs_marker_claim(token, now_mono):
             return []
-        zone.pending_token = token
+        zone.marker.begin_claim(token)
         self._zones.changed.add(zone.name)
         # The ownership marker may not have room for all names. List the names that are no longer
         # configured first, because the configuration cannot supply them if the state is lost.
@@ -135,8 +143,8 @@ class RequestScheduler:
             return []
         if not self._zones.pacer.may_read(name, self._routine_read_kind(zone, names), now_mono):
             return []
-        is_scan = not (zone.may_have_changed or zone.is_unread(names))
-        zone.begin_read()
+        is_scan = not (zone.reads.may_have_changed or zone.is_unread(names))
+        zone.reads.begin()
         self._zones.changed.add(name)
         return [ReadZone(name, frozenset(names), is_scan, self._rrset_keys_to_probe(name, names))]
 
@@ -159,9 +167,9 @@ class RequestScheduler:
         Returns None if the read is urgent, because a DNS write may be waiting for it.
         """
         if not zone.is_unread(names):
-            return RoutineKind.RECHECK if zone.may_have_changed else RoutineKind.SCAN
-        is_retry = zone.read_errors is not None and self._zones.pacer.has_unfinished_read(zone.name)
-        return RoutineKind.RECHECK if is_retry and names <= zone.names_read else None
+            return RoutineKind.RECHECK if zone.reads.may_have_changed else RoutineKind.SCAN
+        is_retry = zone.errors.read is not None and self._zones.pacer.has_unfinished_read(zone.name)
+        return RoutineKind.RECHECK if is_retry and names <= zone.records.names_read else None
 
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
@@ -171,18 +179,24 @@ class RequestScheduler:
         clear the alert. It is also shorter while the zone must be watched for a failed address.
         """
         interval_s = self._zones.settings.download_interval_s
-        if zone.read_mono is not None and zone.name in self._polling_since:
+        if zone.reads.last_mono is not None and zone.name in self._polling_since:
             # Count from the withdrawal, so that a failover is not followed by a read at once.
-            unwatched_s = max(0.0, self._polling_since[zone.name] - zone.read_mono)
+            unwatched_s = max(0.0, self._polling_since[zone.name] - zone.reads.last_mono)
             interval_s = min(interval_s, unwatched_s + WITHDRAWN_CHECK_INTERVAL_S)
-        if not zone.blockers:
+        if not zone.records.blockers:
             return interval_s
         initial_s = self._zones.settings.provider_of(zone.name).capabilities.refused_s_max
-        return exponential_wait_s(zone.blocked_read_count, initial_s or interval_s, interval_s)
+        return exponential_wait_s(
+            zone.records.blocked_read_count, initial_s or interval_s, interval_s
+        )
 
     def _needs_polling(self, zone: ZoneState) -> bool:
         """Return whether only a read would show that a failed address is back in the zone."""
         is_verified = self._zones.settings.provider_of(zone.name).unverified is None
-        is_queried = is_verified and zone.is_fully_served and not zone.is_silent
-        unverified_names = zone.proxied if is_queried else zone.names_read
+        is_queried = (
+            is_verified
+            and zone.verification.is_fully_served
+            and not zone.verification.report.silent
+        )
+        unverified_names = zone.records.proxied if is_queried else zone.records.names_read
         return not self._zones.names_with_withdrawn_addresses.isdisjoint(unverified_names)

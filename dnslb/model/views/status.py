@@ -430,11 +430,11 @@ class ZoneView:
     is_confirmed: bool = False
     """Whether the reachable name servers have confirmed all current records."""
     propagating_names: frozenset[str] | None = frozenset()
-    """See `ZoneState.propagating_names`."""
+    """See `ZoneVerification.propagating_names`."""
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
     vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
-    """See `ZoneState.cached_until`."""
+    """See `ZoneRecords.cached_until`."""
     served_ips: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False

@@ -5,16 +5,19 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.dns.records import Plan
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+
+PLAN = Plan("example.org", (), term=1)
 
 
 def simulate_write_pauses(upload_interval_s, min_pause_s, *waits_s):
     """Return the pause after each write, which comes this long after the previous pause."""
     zone, now, pauses_s = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
-        now = max(now, zone.next_write_mono(upload_interval_s)) + wait_s
-        zone.note_write(min_pause_s, now)
-        pauses_s.append(round(zone.next_write_mono(upload_interval_s) - now, 6))
+        now = max(now, zone.writes.next_write_mono(upload_interval_s)) + wait_s
+        zone.writes.begin(PLAN, min_pause_s, now)
+        pauses_s.append(round(zone.writes.next_write_mono(upload_interval_s) - now, 6))
     return pauses_s
 
 

@@ -27,18 +27,25 @@ class ReadinessAlertCache:
 
     def alerts(self, name: str, zone: ZoneState | None, settings: Settings) -> list[StatusAlert]:
         """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
-        if zone is None or not (zone.blockers or zone.proxied):
+        if zone is None or not (zone.records.blockers or zone.records.proxied):
             self._cache.pop(name, None)
             return []
         cache_entry = self._cache.get(name)
         if (
             cache_entry is None
-            or cache_entry[0] is not zone.blockers
+            or cache_entry[0] is not zone.records.blockers
             or cache_entry[1] is not settings
-            or cache_entry[3] is not zone.proxied
+            or cache_entry[3] is not zone.records.proxied
         ):
-            alerts = _build_readiness_alerts(name, zone.all_blockers(settings), settings.by_name)
-            cache_entry = self._cache[name] = zone.blockers, settings, alerts, zone.proxied
+            alerts = _build_readiness_alerts(
+                name, zone.records.all_blockers(settings), settings.by_name
+            )
+            cache_entry = self._cache[name] = (
+                zone.records.blockers,
+                settings,
+                alerts,
+                zone.records.proxied,
+            )
         return cache_entry[2]
 
 

@@ -22,31 +22,34 @@ fail over. The delay only allows for the retries after a transient error.
 
 def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[StatusAlert]:
     """Return the alert for a zone that cannot be read or written, if it is failing."""
-    failure = zone.current_failure
+    failure = zone.errors.current_failure
     if failure is None:
         return []
     provider_suffix = f" at {provider}" if provider else ""
     text = f"zone {zone.name}{provider_suffix}: {failure.error}"
-    if zone.refused_names:  # The error starts with these names.
+    if zone.errors.refused_names:  # The error starts with these names.
         text = f"in zone {zone.name}{provider_suffix}, dnslb cannot update {failure.error}"
     elif failure.silent_server:
         text = f"cannot update {text}"
     elif not provider_suffix and failure.error.startswith(f"{zone.name} "):
         text = f"zone {failure.error}"
-    elif zone.read_errors and not zone.marker_errors:
+    elif zone.errors.read and not zone.errors.marker:
         text = f"cannot read {text}"
-    if zone.old_zones:
-        name, old_zone = min(zone.old_zones.items())
+    if zone.records.old_zones:
+        name, old_zone = min(zone.records.old_zones.items())
         text = (
             f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
     advice = _failure_next_step(failure, with_count=True)
     facts = _failure_facts(failure)
-    if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
+    if (
+        zone.errors.refused_names
+        and (blocker := zone.errors.quarantine.explaining_blocker) is not None
+    ):
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
-    facts = facts._replace(affected_names=zone.refused_names)
+    facts = facts._replace(affected_names=zone.errors.refused_names)
     severity = _severity([failure], now)
     return [StatusAlert.new(severity, Kind.ZONE_ERROR, zone.name, text, advice, facts)]
 
@@ -104,7 +107,7 @@ def seconds_until_critical(zone: ZoneState, now: Now) -> float:
 
     The result is 0 or negative if the alert is already critical, or if the zone is not failing.
     """
-    failure = zone.current_failure
+    failure = zone.errors.current_failure
     return 0.0 if failure is None else failure.since_mono + _ZONE_CRITICAL_AFTER_S - now.mono
 
 
@@ -116,7 +119,7 @@ def propagation_alerts(
     ``outdated_only`` leaves out the servers that have returned nothing, or need no action.
     """
     alerts = []
-    for lag in zone.lagging:
+    for lag in zone.verification.report.lagging:
         if not lag.overdue or (outdated_only and not lag.serves_outdated_records):
             continue
         severity: Severity = "warning" if lag.is_fault else "info"
@@ -127,9 +130,9 @@ def propagation_alerts(
         is_key_refused = lag.rcode == explanations.RCODE_KEY_REFUSED
         facts = AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),)) if is_key_refused else NO_FACTS
         alerts.append(StatusAlert.new(severity, Kind.NOT_PUBLISHED, subject, text, advice, facts))
-    if zone.unverified is not None:
+    if zone.verification.report.unverified is not None:
         problem = f"cannot verify that changes to zone {zone.name} reach the name servers"
-        text = f"{problem}: {zone.unverified}"
+        text = f"{problem}: {zone.verification.report.unverified}"
         next_step = (
             "list the name servers to query in verify-servers, or set it to off to disable "
             "verification"

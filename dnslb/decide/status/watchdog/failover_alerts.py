@@ -123,7 +123,9 @@ class FailoverAlertBuilder:
             yield state_store_alert(self.store_error)
         if zone is None and (failure := self.zones.lookups.failures_by_name().get(name)):
             yield from zone_lookup_alerts({name: failure}, settings, now)
-        if zone is not None and (not zone.refused_names or name in zone.refused_names):
+        if zone is not None and (
+            not zone.errors.refused_names or name in zone.errors.refused_names
+        ):
             yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
         open_holds = (hold for hold in holds if hold.dropped_by is None and hold.kind != "return")
         yield from held_change_alerts(open_holds, settings)
@@ -141,13 +143,13 @@ class FailoverAlertBuilder:
             return "no instance has kept the lease for long enough to update DNS"
         if self.context.lease is None:
             return "no instance is known to hold the lease"
-        if zone is not None and self.context.now.mono < zone.read_after_mono:
+        if zone is not None and self.context.now.mono < zone.reads.not_before_mono:
             return "the new leader is waiting for the previous leader's last write to end"
-        if zone is None or not zone.is_current:
+        if zone is None or not zone.reads.is_current:
             return "dnslb has not been able to read the zone yet"
-        if zone.plans_in_flight:
+        if zone.writes.plans_in_flight:
             return "the provider has not responded to the update yet"
-        if reason := describe_write_block(zone, self.context.settings):
+        if reason := describe_write_block(zone.writes.block, self.context.settings):
             return reason
         # An obstacle that has just cleared leaves the update in one of these two stages.
         if not self.plan_queue.has_planned(failover.name):

@@ -150,11 +150,11 @@ class FailoverWatchdog:
         self._rejections: set[tuple[str, str]] = set()
         self._names_with_held_config: set[str] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
-        """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
+        """`ZoneWrites.unconfirmed_addresses` by zone, cached for one scan."""
         self._possibly_removed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.possibly_removed_addresses` by zone, cached for one scan."""
         self._served_ips: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
-        """`ZoneState.served_addresses` by zone, cached for one scan."""
+        """`VerificationReport.served_ips` by zone, cached for one scan."""
 
     def scan(
         self,
@@ -413,7 +413,9 @@ class FailoverWatchdog:
                 lb, address, since_mono, start, context
             )
         zone = self._zones.zone_of(lb.name)
-        is_verifying = self._leadership.is_last_holder and zone and not zone.is_fully_served
+        is_verifying = (
+            self._leadership.is_last_holder and zone and not zone.verification.is_fully_served
+        )
         is_pending = timers.deadlines or (is_verifying and health.failing_ips)
         timers.alternatives = health.up_ips if is_pending else ()
 
@@ -575,7 +577,7 @@ class FailoverWatchdog:
         zone = self._zones.zone_of(lb.name)
         if zone is None:
             return waited_s
-        return max(waited_s, min(takeover_s, zone.read_after_mono - since_mono))
+        return max(waited_s, min(takeover_s, zone.reads.not_before_mono - since_mono))
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
@@ -590,11 +592,15 @@ class FailoverWatchdog:
     def _published_addresses(self, lb: LoadBalancer, now: Now) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
         zone = self._zones.zone_of(lb.name)
-        is_read = zone is not None and lb.name in zone.names_read and zone.is_read_under_lease
+        is_read = (
+            zone is not None
+            and lb.name in zone.records.names_read
+            and zone.reads.is_read_under_lease
+        )
         if zone is not None and is_read and self._leadership.is_last_holder:
             # The stored state is not used, because it lists the writes that the provider refused.
             if zone.name not in self._unconfirmed:
-                self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
+                self._unconfirmed[zone.name] = zone.writes.unconfirmed_addresses()
             possible = self._unconfirmed[zone.name].get(lb.name, set())
             confirmed = self._zones.published_addresses(lb.name) or ()
         else:
@@ -627,10 +633,12 @@ class FailoverWatchdog:
         zone = self._zones.zone_of(lb.name)
         if zone is None:
             return set()
-        if not any(lag.overdue and lag.serves_outdated_records for lag in zone.lagging):
+        if not any(
+            lag.overdue and lag.serves_outdated_records for lag in zone.verification.report.lagging
+        ):
             return set()
         if zone.name not in self._served_ips:
-            self._served_ips[zone.name] = dict(zone.served_addresses)
+            self._served_ips[zone.name] = dict(zone.verification.report.served_ips)
         served_by_key = self._served_ips[zone.name]
         return {a for rtype in lb.rtypes for a in served_by_key.get(RRsetKey(lb.name, rtype), ())}
 
@@ -641,13 +649,18 @@ class FailoverWatchdog:
         published_ips = (address for address in health.failing_ips if address in dns_addrs)
         down_ips = [a for a in published_ips if (lb.name, a) not in self._rejections]
         zone = self._zones.zone_of(lb.name)
-        if down_ips and zone and lb.name in zone.names_read and context.settings.drift != "restore":
+        if (
+            down_ips
+            and zone
+            and lb.name in zone.records.names_read
+            and context.settings.drift != "restore"
+        ):
             keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
             edited_rtypes = [
                 key.rtype
                 for key in keys
                 if (owned_rrset := self._store.decisions.owned.get(key)) is not None
-                and not matches_our_write(zone.rrsets.get(key), owned_rrset)
+                and not matches_our_write(zone.records.rrsets.get(key), owned_rrset)
             ]
             down_ips = [address for address in down_ips if rtype_of(address) not in edited_rtypes]
         return down_ips
