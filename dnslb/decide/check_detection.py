@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.votes import VoteDetails
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.state.store_client import CommitOwner, StoreClient
 from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     AutoChecks,
@@ -121,7 +121,6 @@ class CheckDetector:
         self._unstored_checks: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed.
         self._candidates_by_name: dict[str, _Candidate] = {}
-        self._commit_ticket: int | None = None
         self._next_commit_mono = float("-inf")
         self._proposed_checks_by_name: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
@@ -290,7 +289,7 @@ class CheckDetector:
 
         The commit also removes the stored checks of names that no longer use auto-detection.
         """
-        if self._commit_ticket is not None or now.mono < self._next_commit_mono:
+        if store.is_committing(CommitOwner.AUTO_CHECKS) or now.mono < self._next_commit_mono:
             return []
         changes_by_name: dict[str, StoredAutoCheck | None] = {
             name: check
@@ -302,22 +301,15 @@ class CheckDetector:
         self._unstored_checks.clear()
         if not changes_by_name:
             return []
-        commit = store.propose(RecordAutoChecks(changes_by_name))
-        self._commit_ticket = commit.ticket
+        commit = store.propose(CommitOwner.AUTO_CHECKS, RecordAutoChecks(changes_by_name))
         self._proposed_checks_by_name = changes_by_name
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         excess_count = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
         self._next_commit_mono = now.mono + excess_count / _NAMES_PER_S
         return [commit]
 
-    def on_committed(self, ticket: int) -> list[tuple[str, AutoCheck, str]]:
-        """Handle a successful state commit, and return each name, check and path that it changed.
-
-        The result is empty if the commit did not come from `propose`.
-        """
-        if self._commit_ticket != ticket:
-            return []
-        self._commit_ticket = None
+    def on_committed(self) -> list[tuple[str, AutoCheck, str]]:
+        """Return each name, check and path that the commit from `propose` has changed."""
         self._commit_error = ""
         changes_by_name, self._proposed_checks_by_name = self._proposed_checks_by_name, {}
         return [
@@ -326,19 +318,11 @@ class CheckDetector:
             if check is not None and (name not in self.checks or self.checks[name].way != check.way)
         ]
 
-    def on_commit_failed(self, ticket: int, error: str, now: Now) -> bool:
-        """Handle a failed state commit, and return whether that commit contained auto-detected
-        checks.
-
-        If it did, the commit is retried after a delay.
-        """
-        if self._commit_ticket != ticket:
-            return False
-        self._commit_ticket = None
+    def on_commit_failed(self, error: str, now: Now) -> None:
+        """Retry the commit from `propose` after a delay."""
         self._commit_error = error
         self._last_ballots = []
         self._next_commit_mono = now.mono + _COMMIT_RETRY_DELAY_S
-        return True
 
 
 def _to_detected_check(check: AutoCheck, results: Iterable[DetectionResult]) -> StoredAutoCheck:

@@ -64,7 +64,7 @@ from dnslb.decide.health.removed_addresses import with_removed_endpoints
 from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.discovered import DiscoveryTracker
-from dnslb.decide.state.store_client import CommandResult, StoreClient
+from dnslb.decide.state.store_client import CommandResult, CommitOwner, StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
@@ -330,31 +330,37 @@ class Controller:
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         """Adopt the newly stored state, and finish whatever was waiting for this commit."""
-        ticket = event.ticket
+        owner = self._store.owner_of(event.ticket)
         state = event.state
         before = self._store.operator.overrides
-        result = self._store.on_committed(ticket, state, now)
+        result = self._store.on_committed(event.ticket, state, now)
         overrides = self._store.operator.overrides
         changed_keys = {k for k in {*before, *overrides} if before.get(k) != overrides.get(k)}
         lbs = {lb for lb, _ in changed_keys}
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in lbs else lbs)
         self._on_commit_ended(result, now)
-        if self._discovery.on_commit_ended(ticket):
+        if owner is CommitOwner.DISCOVERY:
             self._log.on_names_changed(self._discovery.proposed_names, now)
-        self._failure_recorder.on_commit_ended(ticket)
-        self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
+        elif owner is CommitOwner.AUTO_CHECKS:
+            self._log.on_checks_detected(self._check_detector.on_committed(), now)
+        elif owner is CommitOwner.TIMERS:
+            self._failure_recorder.on_commit_ended()
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
 
     def _on_commit_failed(self, event: CommitFailed, now: Now) -> None:
         """Pass a failed commit to the component that proposed it."""
-        ticket = event.ticket
+        owner = self._store.owner_of(event.ticket)
         error = event.sentence
-        if self._failure_recorder.on_commit_ended(ticket):
+        result = self._store.on_commit_failed(event.ticket, error, now, event.uncertain)
+        if owner is CommitOwner.TIMERS:
+            self._failure_recorder.on_commit_ended()
             return
         self._log.on_commit_failed(error, now)
-        was_discovery = self._discovery.on_commit_ended(ticket, now)
-        if not (was_discovery or self._check_detector.on_commit_failed(ticket, error, now)):
-            result = self._store.on_commit_failed(ticket, error, now, event.uncertain)
+        if owner is CommitOwner.DISCOVERY:
+            self._discovery.on_commit_failed(now)
+        elif owner is CommitOwner.AUTO_CHECKS:
+            self._check_detector.on_commit_failed(error, now)
+        else:
             self._on_commit_ended(result, now)
 
     def _on_state_loaded(self, state: StoredState, guard_age_s: float, now: Now) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Commit
-from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.state.store_client import CommitOwner, StoreClient
 from dnslb.model.balancers.discovered_names import CLAIMED, DECLARED, UNDECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.current_time import Now
@@ -28,7 +28,6 @@ class DiscoveryTracker:
         self.proposed_names: dict[str, tuple[Target, ...]] = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._last_compared_settings: Settings | None = None
-        self._commit_ticket: int | None = None
         self._retry_not_before_mono = float("-inf")
 
     def queue_targets(self, targets: DiscoveredTargets) -> None:
@@ -61,7 +60,7 @@ class DiscoveryTracker:
         expired = store.reservations.expired_names(tables, store.undeclared.readable_sources, now)
         if not (is_cleanup_due or self._unstored_targets or has_obsolete_rows or expired):
             return []
-        if self._commit_ticket is not None or now.mono < self._retry_not_before_mono:
+        if store.is_committing(CommitOwner.DISCOVERY) or now.mono < self._retry_not_before_mono:
             return []
         changes = self._changed_targets(settings)
         if is_cleanup_due:
@@ -76,8 +75,7 @@ class DiscoveryTracker:
             state_changes.append(change)
         if not state_changes:
             return []
-        commit = store.propose(*state_changes)
-        self._commit_ticket = commit.ticket
+        commit = store.propose(CommitOwner.DISCOVERY, *state_changes)
         self.proposed_names = {
             key.removeprefix(DECLARED): targets or ()
             for key, targets in changes.items()
@@ -99,19 +97,10 @@ class DiscoveryTracker:
         unowned_sources = self.targets.keys() - owned_sources
         return sorted(source for source in unowned_sources if not _is_configured(source, settings))
 
-    def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:
-        """Handle the end of a state commit, and return whether that commit came from `propose`.
-
-        ``failed_at`` is the current time if the commit failed, and otherwise None. A failed commit
-        is not repeated; the next discovery result is stored instead.
-        """
-        if self._commit_ticket != ticket:
-            return False
-        self._commit_ticket = None
-        if failed_at is not None:
-            self._last_compared_settings = None
-            self._retry_not_before_mono = failed_at.mono + _COMMIT_RETRY_S
-        return True
+    def on_commit_failed(self, now: Now) -> None:
+        """Back off. The commit is not repeated; the next discovery result is stored instead."""
+        self._last_compared_settings = None
+        self._retry_not_before_mono = now.mono + _COMMIT_RETRY_S
 
 
 def _is_configured(source: str, settings: Settings) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -117,10 +118,22 @@ class CommandResult(NamedTuple):
     """Whether the command may have been stored despite the error."""
 
 
+class CommitOwner(Enum):
+    """The kind of a commit, which determines the one part that handles its result."""
+
+    DECISIONS = auto()
+    COMMAND = auto()
+    CONFIGURATION = auto()
+    CLEANUP = auto()
+    # `StoreClient` handles the results of those above, and the controller passes on the others.
+    DISCOVERY = auto()
+    AUTO_CHECKS = auto()
+    TIMERS = auto()
+
+
 class _PendingCommit(NamedTuple):
     """A commit of the controller's decisions that the state store has not confirmed yet."""
 
-    ticket: int
     record: RecordDecisions
     version: int
     created_mono: float
@@ -133,8 +146,8 @@ class StoreClient:
     for any commit of decisions that is still in flight, and then adopts the stored decisions. Plans
     are made only when it `is_ready`.
 
-    Each commit has a ticket, and ends in `on_committed` or `on_commit_failed`. There are four main
-    kinds:
+    Each commit has a ticket and an owner, and ends in `on_committed` or `on_commit_failed`. This
+    class owns four kinds:
 
     - Decisions (`propose_decisions`): one at a time, batched, and retried with back-off.
     - Commands (`propose_command`): effective only once durable, and never retried.
@@ -167,11 +180,11 @@ class StoreClient:
         self._flaps_by_lb_address: Mapping[LbAddress, Flaps] = {}
         self._is_taking_over = False
         self._last_ticket = 0
+        self._owner_by_ticket: dict[int, CommitOwner] = {}
         self._pending_commit: _PendingCommit | None = None
         self._pending_commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
         self._release_snapshot_mono_by_ticket: dict[int, float] = {}
-        self._pending_cleanup: tuple[int, RemoveSettledEntries] | None = None
-        self._active_config_ticket: int | None = None
+        self._proposed_cleanup = RemoveSettledEntries()
         self._active_config_backoff = RetryBackoff(_RETRY_DELAY_S_MIN, _RETRY_DELAY_S_MAX)
         self._commit_backoff = RetryBackoff(_RETRY_DELAY_S_MIN, _RETRY_DELAY_S_MAX)
         self._background_commits_mono: deque[float] = deque(maxlen=_BACKGROUND_COMMITS_MAX)
@@ -377,7 +390,7 @@ class StoreClient:
             keys = [key for key in self.decisions.owned if key.name in accepted.names_to_forget]
             guard_state = self.decisions.guard.to_stored(dict(flaps), now)
             changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard_state))
-        commit = self.propose(*changes)
+        commit = self.propose(CommitOwner.COMMAND, *changes)
         if accepted.names_to_forget:
             self._release_snapshot_mono_by_ticket[commit.ticket] = now.mono
         for change in accepted.changes:
@@ -388,10 +401,19 @@ class StoreClient:
         self._pending_commands[commit.ticket] = (ticket, command, accepted)
         return commit
 
-    def propose(self, *changes: StateChange) -> Commit:
-        """Return a commit with a new ticket, by which the caller tracks its result."""
+    def propose(self, owner: CommitOwner, *changes: StateChange) -> Commit:
+        """Return a commit with a new ticket, whose result goes to ``owner``."""
         self._last_ticket += 1
+        self._owner_by_ticket[self._last_ticket] = owner
         return Commit(self._last_ticket, changes)
+
+    def owner_of(self, ticket: int) -> CommitOwner | None:
+        """Return the owner of a commit in flight. Only a replayed journal has unknown tickets."""
+        return self._owner_by_ticket.get(ticket)
+
+    def is_committing(self, owner: CommitOwner) -> bool:
+        """Return whether ``owner`` has a commit in flight."""
+        return owner in self._owner_by_ticket.values()
 
     def propose_decisions(
         self, flaps: FlapHistory, now: Now, *, is_urgent: bool = True, expects_more: bool = False
@@ -419,11 +441,9 @@ class StoreClient:
         self._last_proposal_mono = now.mono
         record = decisions.pop_pending_decisions(dict(flaps), now)
         facts_change = decisions.facts_change(self.facts)
-        commit = (
-            self.propose(record) if facts_change is None else self.propose(facts_change, record)
-        )
-        self._pending_commit = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
-        return [commit]
+        changes = (record,) if facts_change is None else (facts_change, record)
+        self._pending_commit = _PendingCommit(record, decisions.version, now.mono)
+        return [self.propose(CommitOwner.DECISIONS, *changes)]
 
     @property
     def _commit_spacing_s(self) -> float:
@@ -450,20 +470,17 @@ class StoreClient:
         The configuration has its own commit because members on an older release cannot apply it. If
         the commit fails for that reason, failover decisions can still be stored.
         """
-        if self._active_config_ticket is not None or not self.can_store_configuration(now):
+        if self.is_committing(CommitOwner.CONFIGURATION) or not self.can_store_configuration(now):
             return []
-        commit = self.propose(change)
-        self._active_config_ticket = commit.ticket
-        return [commit]
+        return [self.propose(CommitOwner.CONFIGURATION, change)]
 
     def on_committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
         """Record a successful commit, and return the result of its command, if it had one."""
-        if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
-            self._consumed_ids.difference_update(self._pending_cleanup[1].held_ids)
-            self._finished_deletions.difference_update(self._pending_cleanup[1].names)
-            self._pending_cleanup = None
-        if self._active_config_ticket == ticket:
-            self._active_config_ticket = None
+        owner = self._owner_by_ticket.pop(ticket, None)
+        if owner is CommitOwner.CLEANUP:
+            self._consumed_ids.difference_update(self._proposed_cleanup.held_ids)
+            self._finished_deletions.difference_update(self._proposed_cleanup.names)
+        elif owner is CommitOwner.CONFIGURATION:
             self._active_config_backoff.reset()
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=False)
@@ -471,7 +488,8 @@ class StoreClient:
         self.reservations.load(state.facts, now)
         self.error = None
         self._commit_backoff.reset()
-        if self._pending_commit is not None and self._pending_commit.ticket == ticket:
+        if owner is CommitOwner.DECISIONS:
+            assert self._pending_commit is not None
             self.decisions.stored_version = self._pending_commit.version
             self.decisions.resend_missing_locations(state.checkpoint)
             self._snapshot_mono = self._pending_commit.created_mono
@@ -485,16 +503,20 @@ class StoreClient:
         self, ticket: int, error_message: str, now: Now, is_uncertain: bool = False
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
-        self._release_snapshot_mono_by_ticket.pop(ticket, None)
-        if self._pending_commit is not None and self._pending_commit.ticket == ticket:
-            self.decisions.requeue_changes(self._pending_commit.record)
-            self._pending_commit = None
-        if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
-            self._pending_cleanup = None
-        if self._active_config_ticket == ticket:
-            self._active_config_ticket = None
-            self._active_config_backoff.record_failure(now.mono)
-            return None
+        match self._owner_by_ticket.pop(ticket, None):
+            case CommitOwner.DISCOVERY | CommitOwner.AUTO_CHECKS | CommitOwner.TIMERS:
+                return None  # These have their own back-off, and must not delay a failover.
+            case CommitOwner.CONFIGURATION:
+                self._active_config_backoff.record_failure(now.mono)
+                return None
+            case CommitOwner.DECISIONS:
+                assert self._pending_commit is not None
+                self.decisions.requeue_changes(self._pending_commit.record)
+                self._pending_commit = None
+            case CommitOwner.COMMAND:
+                self._release_snapshot_mono_by_ticket.pop(ticket, None)
+            case CommitOwner.CLEANUP | None:
+                pass
         self.error = error_message
         self._commit_backoff.record_failure(now.mono)
         entry = self._pending_commands.pop(ticket, None)
@@ -520,7 +542,7 @@ class StoreClient:
         It must wait for commands in flight, or it could undo one: for example, by removing an
         expired override that has just been renewed.
         """
-        is_idle = self._pending_cleanup is None and not self._pending_commands
+        is_idle = not (self.is_committing(CommitOwner.CLEANUP) or self._pending_commands)
         return is_idle and now.mono >= self._commit_backoff.until_mono
 
     def propose_cleanup(self, lapsed_ids: Iterable[str], now: Now) -> list[Action]:
@@ -551,9 +573,8 @@ class StoreClient:
             changes.append(cleanup)
         if not changes:
             return []
-        commit = self.propose(*changes)
-        self._pending_cleanup = (commit.ticket, cleanup)
-        return [commit]
+        self._proposed_cleanup = cleanup
+        return [self.propose(CommitOwner.CLEANUP, *changes)]
 
     def next_due_mono(self, now: Now) -> float | None:
         """Return when the next override, pause or approval expires, or a delayed commit is due.

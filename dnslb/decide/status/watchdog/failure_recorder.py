@@ -17,7 +17,7 @@ from itertools import islice
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S, FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
-from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.state.store_client import CommitOwner, StoreClient
 from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
 from dnslb.decide.writes.verification import PropagationTracker
@@ -60,7 +60,6 @@ class FailureRecorder:
         self._propagation = propagation
         self.due_mono = math.inf
         """When to call `propose` again even if nothing changes."""
-        self._commit_ticket: int | None = None
         self._not_before_mono = -math.inf
         self._proposed_mono = -math.inf
         self._inputs: tuple[Deadlines, Facts | None] = ({}, None)
@@ -82,7 +81,9 @@ class FailureRecorder:
                 or self._propagation.lagging_withdrawals()
             )
             self.due_mono = self._not_before_mono if has_work else math.inf
-        if now.mono < max(self.due_mono, self._not_before_mono) or self._commit_ticket is not None:
+        if now.mono < max(self.due_mono, self._not_before_mono):
+            return []
+        if self._store.is_committing(CommitOwner.TIMERS):
             return []
         self.due_mono = math.inf
         self._proposed = self._current_facts(watchdog, now)
@@ -91,27 +92,23 @@ class FailureRecorder:
             self._not_before_mono = now.mono + _COMPARE_INTERVAL_S
             self.due_mono = max(self.due_mono, self._not_before_mono)
             return []
-        commit = self._store.propose(change)
-        self._commit_ticket = commit.ticket
+        commit = self._store.propose(CommitOwner.TIMERS, change)
         self._proposed_mono = now.mono
         self._not_before_mono = now.mono + STORE_INTERVAL_S
         self.due_mono = self._not_before_mono
         return [commit]
 
-    def on_commit_ended(self, ticket: int) -> bool:
-        """Handle the end of a commit, and return whether it came from `propose`."""
-        if ticket != self._commit_ticket:
-            return False
-        self._commit_ticket = None
+    def on_commit_ended(self) -> None:
+        """Retry later if the commit from `propose` has not stored all rows."""
         if self._stored() != self._proposed:
             # The disk may be full, or a member of an older release may not know these tables.
             self._not_before_mono += _RETRY_DELAY_S
             self.due_mono = self._not_before_mono
-        return True
 
     def _has_stored_deadline_ended(self, old_deadlines: Deadlines, deadlines: Deadlines) -> bool:
         """Return whether a failure that is stored, or about to be, has just lost its deadline."""
-        uncommitted_keys = () if self._commit_ticket is None else self._proposed.failures
+        is_committing = self._store.is_committing(CommitOwner.TIMERS)
+        uncommitted_keys = self._proposed.failures if is_committing else ()
         keys = (*self._store.facts.failures, *uncommitted_keys)
         return any(
             address in old_deadlines.get(name, ()) and address not in deadlines.get(name, ())
