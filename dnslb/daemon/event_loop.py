@@ -55,6 +55,7 @@ from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.balancers.provider_suffix_rules import HolderMap
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.grouping import group_by
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import Status
@@ -126,6 +127,16 @@ class ZoneDispatcher:
         by_provider = group_by(names, lambda name: self.settings.provider_of(name).name)
         for provider, provider_names in by_provider.items():
             self._finders_by_provider[provider].find_zones_nowait(provider_names)
+
+    async def query_name_servers(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        provider = self.settings.provider_of(zone).name
+        verifier = self._verifiers_by_provider.get(provider)
+        return ServedAnswers() if verifier is None else await verifier.query_now(zone, key)
+
+    def refresh_name_servers(self, zone: str) -> None:
+        provider = self.settings.provider_of(zone).name
+        if (verifier := self._verifiers_by_provider.get(provider)) is not None:
+            verifier.refresh_servers_nowait(zone)
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Pass the zone's expected records to its provider's verifier

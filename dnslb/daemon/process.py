@@ -124,21 +124,21 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     trim_heap()
     config = instance.config
     summary = f"{config.names_summary}, provider {config.provider_text or 'none'}"
-    port = instance.listeners.instance_info.port
+    port = instance.parts.listeners.instance_info.port
     log.info("ready: %s, control socket %s, metrics port %d", summary, config.control_socket, port)
     await notifier.notify_ready_with_retry(supervisor_status(instance))
 
 
 async def _reclaim_memory(instance: Instance) -> None:
     await instance.ready.wait()
-    await MemoryReclaimer(instance.is_busy).run()
+    await MemoryReclaimer(instance.parts.is_busy).run()
 
 
 async def _reload_on_sighup(signals: Signals, instance: Instance, reloader: Reloader) -> None:
     """Request a reload for each SIGHUP. One that arrives during startup waits until it is over."""
     await instance.ready.wait()
     async for _ in signals:
-        if not instance.operations.is_stopping:
+        if not instance.parts.operations.is_stopping:
             reloader.request()
 
 

@@ -104,7 +104,7 @@ def supervisor_status(instance: Instance) -> str:
     """Return the instance's one-line status for its supervisor (``systemctl status``)."""
     if not instance.ready.is_set():
         return "starting"
-    if instance.operations.is_stopping:
+    if instance.parts.operations.is_stopping:
         return "stopping"
     return summarize_status(instance.status.value)
 
@@ -194,7 +194,7 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
 
     Settings that need a restart are detected by comparing with the configuration at process start.
     """
-    running_config = instance.providers.effective_config(instance.config)
+    running_config = instance.parts.providers.effective_config(instance.config)
     try:
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load_config, abandon_on_cancel=True)
@@ -208,22 +208,26 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
         instance.reconfigure(config)
     except DnslbError as error:
         return _reject_with_cause(instance, error, "correct the configuration, then reload again")
-    instance.alerts.clear(CONFIG_REFUSED)
-    instance.alerts.clear(RESTART_ALERT_KIND)
+    instance.parts.alerts.clear(CONFIG_REFUSED)
+    instance.parts.alerts.clear(RESTART_ALERT_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
     restart_notes_by_setting = differences_needing_restart(running_config, config)
     next_step = "restart this instance when convenient"
     for setting, note in restart_notes_by_setting.items():
-        instance.alerts.put("info", RESTART_ALERT_KIND, setting, note, next_step)
-    instance.counters.reload_count += 1
+        instance.parts.alerts.put("info", RESTART_ALERT_KIND, setting, note, next_step)
+    instance.parts.counters.reload_count += 1
     restart_count = len(restart_notes_by_setting)
     message = f"the configuration was reloaded: {config.names_summary}"
-    if leader_id := leader_with_other_config(instance.cluster_view(), config.digest):
+    if leader_id := leader_with_other_config(
+        instance.parts.coordinator.cluster.view(), config.digest
+    ):
         message += f"; it takes effect when the leader ({leader_id}) reloads the same configuration"
     # Only the event counts the settings, because the reply lists them.
     restart_note = f"; a restart is required to apply {plural(restart_count, 'setting')}"
-    instance.record_event("config-reloaded", message + (restart_note if restart_count else ""))
+    instance.parts.record_event(
+        "config-reloaded", message + (restart_note if restart_count else "")
+    )
     warnings = (f"warning: {warning}" for warning in config.warnings)
     notes = [*restart_notes_by_setting.values(), *([RESTART_NOTE] if has_credentials() else [])]
     return CommandReply(True, (message, *notes, *warnings))
@@ -259,9 +263,9 @@ def _reject_with_cause(instance: Instance, cause: str | DnslbError, next_step: s
 
 def _report_rejection(instance: Instance, message: str, next_step: str) -> None:
     config_label = str(instance.config.source or "the configuration")
-    instance.counters.refused_reload_count += 1
-    instance.record_event(CONFIG_REFUSED, message)
-    instance.alerts.put("warning", CONFIG_REFUSED, config_label, message, next_step)
+    instance.parts.counters.refused_reload_count += 1
+    instance.parts.record_event(CONFIG_REFUSED, message)
+    instance.parts.alerts.put("warning", CONFIG_REFUSED, config_label, message, next_step)
 
 
 def _reconfigure_logging(config: Config, running_config: Config) -> None:

@@ -91,7 +91,7 @@ async def measure_decisions(directory: Path, record_count: int) -> list[float]:
             if vote == DOWN:
                 await send_vote(other_agent, vote)
             await trio.sleep(0.005)
-            log_revision, start_time = instance.log.revision, time.perf_counter()
+            log_revision, start_time = instance.parts.log.revision, time.perf_counter()
             await send_vote(deciding_agent, vote)
             await _wait_applied(instance, log_revision)
             times_ms.append((time.perf_counter() - start_time) * 1e3)
@@ -106,13 +106,13 @@ async def _wait_applied(instance: Instance, log_revision: int) -> None:
     Polling the file would take the interpreter from the threads that write it.
     """
     while True:
-        entries = instance.log.value
+        entries = instance.parts.log.value
         if any(
             log_entry.kind == "applied"
-            for log_entry in entries[len(entries) - (instance.log.revision - log_revision) :]
+            for log_entry in entries[len(entries) - (instance.parts.log.revision - log_revision) :]
         ):
             return
-        await instance.log.wait_changed(instance.log.revision)
+        await instance.parts.log.wait_changed(instance.parts.log.revision)
 
 
 def measure_baseline(directory: Path, text: bytes) -> list[float]:

@@ -38,7 +38,7 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: s
             if correction_time == "after startup":
                 instance.reconfigure(load_test_config())
             response = await client.get(
-                f"http://127.0.0.1:{instance.listeners.instance_info.port}/readyz"
+                f"http://127.0.0.1:{instance.parts.listeners.instance_info.port}/readyz"
             )
             instance.stop()
     status, text = (

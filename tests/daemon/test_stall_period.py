@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.instance import _stall_period_s
+from dnslb.daemon.assembly.parts import _stall_period_s
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.votes.health import STALL_THRESHOLD_S
 from tests.decide.controller_sim import make_balancer, settings

@@ -76,7 +76,7 @@ async def measure_wakeup_rates(simulation: Simulation) -> list[dict[str, float]]
         trio.lowlevel.remove_instrument(recorder)
         simulation.nursery.cancel_scope.cancel()
     return [
-        recorder.activity_rates(member, simulation.instance(member).stall_detector.period_s)
+        recorder.activity_rates(member, simulation.instance(member).parts.stall_detector.period_s)
         for member in simulation.members
     ]
 

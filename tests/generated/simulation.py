@@ -245,7 +245,7 @@ class Simulation(trio.abc.HostnameResolver):
 
     async def pause(self, member: str, duration_s: float) -> None:
         await pause_tasks(member, duration_s)
-        self.instance(member).stall_detector._on_stall(duration_s)
+        self.instance(member).parts.stall_detector._on_stall(duration_s)
 
     def step_clock(self, member: str, seconds: float) -> None:
         self._clocks_by_member[member].jump_wall(seconds)

@@ -308,9 +308,9 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         nursery.start_soon(instance.run)
         await _wait_ready(instance)
         with trio.move_on_after(OBSERVE_TIMEOUT_S):
-            await instance.discovery.wait_for_sources()
+            await instance.parts.discovery.wait_for_sources()
             await instance.status.wait_value(
-                lambda status: _is_fully_observed(instance.settings, status)
+                lambda status: _is_fully_observed(instance.parts.settings.current, status)
             )
             up_after_s = max((lb.policy.up_after_s for lb in config.lbs_and_templates), default=0.0)
             await trio.sleep(up_after_s + _UP_AFTER_SLACK_S)
@@ -323,7 +323,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         instance.stop()
     if status.gate is not None:
         raise DnslbError(f"cannot compute a plan: {status.gate}")
-    if not _is_fully_observed(instance.settings, status):
+    if not _is_fully_observed(instance.parts.settings.current, status):
         raise DnslbError(
             f"timed out after {OBSERVE_TIMEOUT_S:g} s waiting for health checks and zone reads"
         )
@@ -361,7 +361,7 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
     for name, zone in sorted(status.zones.items()):
         if not zone.error:
             changed_names = names_by_zone.get(name, set())
-            bundle = instance.providers.bundles[zone.provider]
+            bundle = instance.parts.providers.bundles[zone.provider]
             # If no name in the zone changes, only write access to the ownership marker is tested.
             # Skip even that if the zone is already known not to be writable, because the test would
             # probably report the same problem again.
