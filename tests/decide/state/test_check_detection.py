@@ -249,7 +249,7 @@ def test_override_survives_a_change_of_the_auto_detected_check() -> None:
     keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_B,)
     response = sim.command("clear", f"https://{IP_A}")
-    assert response.sentence.startswith(f"override cleared for {IP_A} in {WWW}; the drain of")
+    assert response.sentence == f"override cleared for {IP_A} in {WWW}"
     keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_A, IP_B)
 
