@@ -66,6 +66,7 @@ COMMAND_MODULES = {
     "init": "dnslb.cli.init.main",
     "check": "dnslb.cli.check.main",
     "plan": "dnslb.cli.zones.plan",
+    "steer": "dnslb.cli.steer.main",
     "simulate": "dnslb.cli.history.simulate",
     "replay": "dnslb.cli.history.replay",
     "demo": "dnslb.cli.demo.main",

@@ -25,6 +25,7 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
+from tests.doubles import route53_routing
 from tests.doubles.hosted.api import (
     API_TOKEN,
     ZONE,
@@ -95,6 +96,8 @@ class MotoRoute53(FakeHostedApi):
     """The only names that the policy allows changing; None allows all."""
     unchanged_set: Literal["checked", "rejected", "ignored"] = "checked"
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
+    protects_alias_targets: bool = False
+    """Whether the target of an alias cannot be deleted, which AWS does not document either."""
     calls_per_s_max: int | None = None
     _account_id: str = field(default_factory=lambda: str(next(_account_ids)))
     _call_times: deque[float] = field(default_factory=deque)
@@ -165,15 +168,20 @@ class MotoRoute53(FakeHostedApi):
             if path_segments[:1] == ["hostedzone"]
             else None
         )
-        changes = _parse_changes(call.body) if action == "ChangeResourceRecordSets" else []
-        names = {change.name[:-1].replace(r"\052", "*") for change in changes}
+        is_change = action == "ChangeResourceRecordSets"
+        elements = ElementTree.fromstring(call.body).iterfind(".//{*}Name") if is_change else ()
+        names = {
+            _stored_name(element.text or "")[:-1].replace(r"\052", "*") for element in elements
+        }
         may_write = not self.is_read_only and (
             self.writable_names is None or names <= self.writable_names
         )
-        if action is None or action in self.denied_actions or (changes and not may_write):
+        if action is None or action in self.denied_actions or (is_change and not may_write):
             return error(403, "AccessDenied", "User is not authorized to perform this action")
-        if changes and (zone := self.backend.zones.get(path_segments[1])) is not None:
-            self._check_batch(zone, changes)
+        if is_change and (zone := self.backend.zones.get(path_segments[1])) is not None:
+            if self.protects_alias_targets or route53_routing.has_routed_sets(call.body):
+                return self._apply_routed_batch(zone, call.body)
+            self._check_batch(zone, _parse_changes(call.body))
         response = _moto_client().open(
             call.path,
             method=call.method,
@@ -183,6 +191,15 @@ class MotoRoute53(FakeHostedApi):
             base_url="https://route53.amazonaws.com",
         )
         return Reply(response.status_code, response.text)
+
+    def _apply_routed_batch(self, zone: Any, body: bytes) -> Reply:
+        try:
+            route53_routing.apply_batch(zone, body, protects_targets=self.protects_alias_targets)
+        except route53_routing.InvalidBatch as problem:
+            raise _invalid_batch_error(str(problem)) from problem
+        tag = "ChangeResourceRecordSetsResponse"
+        change = "<ChangeInfo><Id>/change/C1</Id><Status>PENDING</Status></ChangeInfo>"
+        return Reply(200, f'<{tag} xmlns="{XMLNS}">{change}</{tag}>')
 
     def _check_signature(self, call: Call) -> None:
         """Verify signature version 4, independently of botocore."""

@@ -23,6 +23,10 @@ class DaemonNotRunning(LocalError):
     """No daemon is listening on the control socket."""
 
 
+class UnknownToDaemon(CommandRefused):
+    """The daemon does not have the requested object (HTTP 404)."""
+
+
 class ControlResponse(NamedTuple):
     """A control API response: the decoded JSON body, and the headers with lower-case names."""
 
@@ -76,6 +80,7 @@ def _parse_response(response: bytes, socket_path: Path) -> ControlResponse:
         body = json.loads(body_bytes)
     except ValueError as error:
         raise LocalError(f"dnslb at {socket_path} sent an incomplete response") from error
-    if status_line.split(" ")[1:2] != ["200"]:
-        raise CommandRefused(str(body.get("error") or " ".join(body["sentences"])))
+    if (status := status_line.split(" ")[1:2]) != ["200"]:
+        error_type = UnknownToDaemon if status == ["404"] else CommandRefused
+        raise error_type(str(body.get("error") or " ".join(body["sentences"])))
     return ControlResponse(body, headers)

@@ -208,6 +208,52 @@ PKI_ISSUE_PAGE = HelpPage(
     (options.ROLE_FLAG, options.HOST_FLAG, options.PKI_DIR_FLAG, options.VALID_DAYS_FLAG),
     arg_kind="names",
 )
+STEER_PAGE = HelpPage(
+    "steer",
+    "COMMAND [OPTIONS]",
+    "split a name's clients by weight or location",
+    "Write the records of the [steer] tables at PowerDNS or Route 53. Each record chooses among "
+    "pools, which are ordinary load balancers. The daemon watches these records, but never changes "
+    "them. See docs/guides/weights-and-geo.md.",
+    ("dnslb steer plan --config dnslb.toml", "dnslb steer apply --config dnslb.toml"),
+)
+STEER_PLAN_PAGE = HelpPage(
+    "steer plan",
+    "[NAME...] --config FILE [--check]",
+    "show how the steering records would change",
+    "Show the records of each steered name now and after 'dnslb steer apply', and the addresses "
+    "that clients would newly get. DNS is not modified.",
+    ("dnslb steer plan --config dnslb.toml --check",),
+    (options.CONFIG, options.STEER_CHECK_FLAG),
+    takes_daemon_flags=True,
+    arg_kind="names",
+)
+STEER_APPLY_PAGE = HelpPage(
+    "steer apply",
+    "[NAME...] --config FILE [--yes]",
+    "write the steering records",
+    "Replace each name's address records with its steering record, in one atomic change, and save "
+    "the previous records in the working directory. At PowerDNS, the record is first tried under "
+    "a temporary name on every name server.\n\n"
+    "Run it where the daemon runs. It refuses if a pool is not published, if the name is still a "
+    "load balancer, or if the name would get an address that is drained for it.",
+    ("dnslb steer apply www.example.org --config dnslb.toml",),
+    (options.CONFIG, options.YES_FLAG),
+    takes_daemon_flags=True,
+    arg_kind="names",
+)
+STEER_UNDO_PAGE = HelpPage(
+    "steer undo",
+    "NAME --config FILE [--yes]",
+    "return a steered name to plain records",
+    "Replace the steering record with the addresses that its pools publish now, in one atomic "
+    "change. The name then has no failover until you give it an [lb] table. To revert a change of "
+    "weights instead, restore them in the file and run 'dnslb steer apply'.",
+    ("dnslb steer undo www.example.org --config dnslb.toml",),
+    (options.CONFIG, options.YES_FLAG),
+    takes_daemon_flags=True,
+    arg_kind="names",
+)
 ADOPT_PAGE = HelpPage(
     "adopt",
     "ZONE|--all --config FILE [--from OWNER]",

@@ -88,6 +88,9 @@ JOURNAL_FLAG = _path_option(
 )
 EXACT = _switch_option("exact", "compare every decision, not only DNS changes")
 
+# Options of `steer`.
+STEER_CHECK_FLAG = _switch_option("check", "exit with 1 if a record differs from the configuration")
+
 # Options of `dnslb demo`.
 DURATION_S: Flag[float] = Flag(
     "duration",

@@ -33,6 +33,7 @@ from dnslb.providers.powerdns.api import (
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
 from dnslb.providers.powerdns.readiness import check_zone, find_variant_blockers
+from dnslb.providers.powerdns.steering import PowerDnsSteering
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.powerdns")
@@ -90,6 +91,9 @@ class PowerDnsService:
 
     def session(self, purpose: str = "") -> PowerDnsService:
         return self
+
+    def steering_zone(self, zone: str) -> PowerDnsSteering:
+        return PowerDnsSteering(self, self._api, zone)
 
     async def _look_up_zone_id(self, zone: str, *ages_s_max: float) -> str:
         """Return the zone's id in the PowerDNS API, from the cached list of zones.
@@ -199,7 +203,9 @@ def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str,
     return patch_entry
 
 
-class PowerDnsProvider(ServiceProvider, features.NameServers, features.UsesZoneTransfers):
+class PowerDnsProvider(
+    ServiceProvider, features.NameServers, features.UsesZoneTransfers, features.Steering
+):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
     def __init__(self, service: PowerDnsService, owner_id: str, clock: Clock | None = None) -> None:
@@ -210,6 +216,9 @@ class PowerDnsProvider(ServiceProvider, features.NameServers, features.UsesZoneT
         )
         super().__init__(service, owner_id, capabilities, clock=clock)
         self.service = service
+
+    def steering_zone(self, zone: str) -> PowerDnsSteering:
+        return self.service.steering_zone(zone)
 
     def is_transferred(self, zone: str) -> bool:
         """Return whether the zone was a primary zone at its last read."""

@@ -6,7 +6,7 @@ The parsers raise ValueError for a document that is malformed or incomplete.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 from xml.etree import ElementTree as Xml
 
@@ -14,8 +14,8 @@ _XML_NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
 SIMPLE_FIELDS = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
 """The fields of a record set with simple routing.
 
-AWS keeps adding features, so a record set with any other field counts as special, and dnslb does
-not change it.
+AWS keeps adding features, so a record set with any other field counts as special, and the daemon
+does not change it.
 """
 
 
@@ -40,6 +40,11 @@ class RecordSet(NamedTuple):
     """The names of the fields that a simple record set does not have, such as ``Weight``."""
     alias_target: str = ""
     """The target, if this is an alias record."""
+    leaves: tuple[tuple[str, str], ...] = ()
+    """For a special set, the XML path and text of each field but the name and type, in order.
+
+    Deleting a set requires all of them, including those that dnslb does not know.
+    """
 
 
 def escape_name(name: str) -> str:
@@ -130,7 +135,17 @@ def _parse_rrset(element: Xml.Element) -> RecordSet:
         values,
         extra_fields,
         element.findtext("AliasTarget/DNSName", "").removesuffix("."),
+        tuple(_leaves(element)) if extra_fields else (),
     )
+
+
+def _leaves(parent: Xml.Element, prefix: str = "") -> Iterator[tuple[str, str]]:
+    for child in parent:
+        path = prefix + child.tag
+        if len(child):
+            yield from _leaves(child, f"{path}/")
+        elif child.text and path not in ("Name", "Type"):
+            yield path, child.text
 
 
 def parse_error(body: bytes) -> tuple[str, str]:
@@ -142,7 +157,7 @@ def parse_error(body: bytes) -> tuple[str, str]:
 
 
 def encode_change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
-    """Return the body of ChangeResourceRecordSets for pairs of an action and a simple set."""
+    """Return the body of ChangeResourceRecordSets for pairs of an action and a record set."""
     root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_XML_NAMESPACE)
     changes_element = _add_child(_add_child(root, "ChangeBatch"), "Changes")
     for action, record_set in changes:
@@ -151,11 +166,24 @@ def encode_change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
         rrset_element = _add_child(change_element, "ResourceRecordSet")
         _add_child(rrset_element, "Name", escape_name(record_set.name))
         _add_child(rrset_element, "Type", record_set.rtype)
+        if record_set.leaves:
+            _add_leaves(rrset_element, record_set.leaves)
+            continue
         _add_child(rrset_element, "TTL", str(record_set.ttl))
         records_element = _add_child(rrset_element, "ResourceRecords")
         for value in record_set.values:
             _add_child(_add_child(records_element, "ResourceRecord"), "Value", value)
     return Xml.tostring(root, encoding="unicode").encode()
+
+
+def _add_leaves(rrset_element: Xml.Element, leaves: Iterable[tuple[str, str]]) -> None:
+    for path, text in leaves:
+        element = rrset_element
+        for tag in path.split("/"):
+            # ResourceRecord is the only element that repeats.
+            existing = None if tag == "ResourceRecord" else element.find(tag)
+            element = _add_child(element, tag) if existing is None else existing
+        element.text = text
 
 
 def _add_child(parent: Xml.Element, tag: str, text: str | None = None) -> Xml.Element:

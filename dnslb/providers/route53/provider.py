@@ -35,6 +35,7 @@ from dnslb.providers.hosted.zone_choice import OPTIONAL_CHECK_S_MAX, CandidateZo
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import RecordSet
 from dnslb.providers.route53.credentials import AwsSigner
+from dnslb.providers.route53.steering import Route53Steering
 from dnslb.providers.route53.zones import HostedZoneReader, iam_advice, to_listing
 
 log = logging.getLogger(__name__)
@@ -163,6 +164,9 @@ class Route53Api(HostedZoneReader):
         except ValueError as error:
             raise self._http.invalid_response(action, error, writes=True) from error
 
+    def steering_zone(self, zone: str) -> Route53Steering:
+        return Route53Steering(self, self._change_rrsets, zone)
+
     async def check_write_permission(self, zone: str, keys: Sequence[tuple[str, str]]) -> None:
         """Raise `ProviderError` unless IAM allows changes of these names and types.
 
@@ -203,6 +207,7 @@ class Route53Provider(
     features.ReportsCaveats,
     features.NameServers,
     features.NeedsLoadBalancers,
+    features.Steering,
 ):
     """The DNS provider for Amazon Route 53."""
 
@@ -215,6 +220,9 @@ class Route53Provider(
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
         """Note each name's configured addresses, which help to choose among its zones."""
         self._addresses_by_name = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
+
+    def steering_zone(self, zone: str) -> Route53Steering:
+        return self._route53.steering_zone(zone)
 
     async def find_zone(self, name: str) -> str | None:
         api = self._route53

@@ -219,6 +219,11 @@ class HostedZoneReader:
         async with refresh_on_error(partial(self.zones_named, zone.name)):
             return await self._read_pages(path, action, advice, codec.parse_record_sets, only_name)
 
+    async def record_sets_at(self, zone: str, name: str) -> list[RecordSet]:
+        """Read all record sets of one name."""
+        record_sets, _, _ = await self._read_rrsets(await self.resolve_zone(zone), name)
+        return [rrset for rrset in record_sets if rrset.name == name]
+
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the hosts in the zone's NS records, which are read once for each hosted zone."""
         return await self.name_servers_of(await self.resolve_zone(zone))

@@ -19,6 +19,7 @@ from dnslb.model.state.facts import Facts
 from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
+from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
@@ -128,6 +129,14 @@ class WaitRig:
         instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
         self._operations.observe_state(StoredState(facts=Facts(replaced_instances={"1": instance})))
         return instance
+
+    def steer(self, answer: Answer, watched_ttl: int = 0) -> None:
+        """Make the load balancer the pool of a steered name that has this answer."""
+        steered = SteeredName(f"cdn.{ZONE}", (Pool(WWW),))
+        view = SteeredView(steered, "unverified", "not checked", watched_ttl)
+        status = self._operations.status
+        status.set(replace(status.value, steered={steered.name: view}))
+        self.servers.records_by_server[NS2][key("cdn")] = answer
 
     async def sync(self) -> None:
         await self._operations.perform(Command("sync", (WWW,), "kim"), 1.0)
@@ -327,3 +336,33 @@ async def test_sync_makes_the_wait_query_a_renumbered_name_server(
     assert not (await rig.wait(10.0)).ok
     await rig.sync()
     assert (await rig.wait(10.0)).ok
+
+
+@pytest.mark.parametrize(
+    ("answer", "watched_ttl", "expected_s"),
+    [
+        (Records((OTHER_IP,), 300), 0, 300),
+        (Records((OTHER_IP,), 10), 0, 60),
+        (Records(ttl=300, cname=WWW), 0, 60),
+        (NO_RESPONSE, 200, 200),
+    ],
+)
+async def test_wait_covers_the_ttl_of_a_steered_name_that_returns_addresses(
+    autojump_clock: MockClock, answer: Answer, watched_ttl: int, expected_s: int
+) -> None:
+    rig = WaitRig()
+    rig.steer(answer, watched_ttl)
+    reply = await rig.wait()
+    assert reply.ok
+    assert is_just_after(expected_s)
+    assert f"the steered name cdn.{ZONE} is not verified" in str(reply)
+
+
+async def test_wait_fails_while_a_steered_name_returns_the_address(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    rig.steer(Records((DRAINED_IP,), 60))
+    reply = await rig.wait(100)
+    assert not reply.ok
+    assert f"still returns {DRAINED_IP} for cdn.{ZONE}" in str(reply)

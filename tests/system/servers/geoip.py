@@ -12,6 +12,7 @@ _DATA_SECTION_SEPARATOR = bytes(16)
 
 class Location(NamedTuple):
     continent: str
+    country: str
     latitude: float
     longitude: float
 
@@ -40,6 +41,7 @@ def _encode_map(**fields: bytes) -> bytes:
 def _encode_location(location: Location) -> bytes:
     return _encode_map(
         continent=_encode_map(code=_encode_string(location.continent)),
+        country=_encode_map(iso_code=_encode_string(location.country)),
         location=_encode_map(
             latitude=_encode_field(_DOUBLE, 8, struct.pack(">d", location.latitude)),
             longitude=_encode_field(_DOUBLE, 8, struct.pack(">d", location.longitude)),

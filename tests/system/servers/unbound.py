@@ -1,4 +1,4 @@
-"""A validating Unbound that caches nothing, and resolves one zone through a server on loopback."""
+"""An Unbound that resolves one zone through a server on loopback."""
 
 from __future__ import annotations
 
@@ -9,22 +9,48 @@ from pathlib import Path
 
 from tests.patience import poll_attempts
 from tests.programs import require_program
-from tests.system.ports import HOST
+from tests.system.ports import HOST, free_port
 
 
 @contextlib.contextmanager
 def running_validating_unbound(
     directory: Path, zone: str, server_port: int, dnskeys: Iterable[str]
 ) -> Iterator[None]:
-    """Run Unbound on port 53, which needs a private network namespace.
+    """Run Unbound without a cache on port 53, which needs a private network namespace.
 
-    ``dnskeys`` are the zone's trust anchors. Unbound refuses names outside ``zone``, and its stub
-    for the root also points to loopback, so it never contacts a root server.
+    ``dnskeys`` are the zone's trust anchors.
     """
-    anchor_lines = "\n".join(f'    trust-anchor: "{zone}. DNSKEY {key}"' for key in dnskeys)
+    settings = [f'trust-anchor: "{zone}. DNSKEY {key}"' for key in dnskeys]
+    settings += ["cache-max-ttl: 0", "cache-max-negative-ttl: 0"]
+    with _running_unbound(directory, zone, server_port, settings, no_cache="yes"):
+        yield
+
+
+@contextlib.contextmanager
+def running_ecs_unbound(directory: Path, zone: str, server_port: int) -> Iterator[int]:
+    """Run a caching Unbound that passes on its clients' subnets, and yield its port."""
+    port = free_port()
+    settings = [
+        f"port: {port}",
+        'module-config: "subnetcache iterator"',
+        f"send-client-subnet: {HOST}",
+    ]
+    with _running_unbound(directory, zone, server_port, settings, no_cache="no"):
+        yield port
+
+
+@contextlib.contextmanager
+def _running_unbound(
+    directory: Path, zone: str, server_port: int, settings: Iterable[str], *, no_cache: str
+) -> Iterator[None]:
+    """Run Unbound, which refuses names outside ``zone``.
+
+    Its stub for the root also points to loopback, so it never contacts a root server.
+    """
+    setting_lines = "\n".join(f"    {setting}" for setting in settings)
     stub_zones = "".join(
         f'stub-zone:\n    name: "{name}"\n    stub-addr: {HOST}@{server_port}\n'
-        "    stub-no-cache: yes\n"
+        f"    stub-no-cache: {no_cache}\n"
         for name in (f"{zone}.", ".")
     )
     config, log_file = directory / "unbound.conf", directory / "unbound.log"
@@ -40,11 +66,9 @@ server:
     qname-minimisation: no
     trust-anchor-signaling: no
     aggressive-nsec: no
-    cache-max-ttl: 0
-    cache-max-negative-ttl: 0
     local-zone: "." refuse
     local-zone: "{zone}." transparent
-{anchor_lines}
+{setting_lines}
 {stub_zones}""")
     with log_file.open("wb") as log:
         command = [require_program("unbound"), "-d", "-c", str(config)]

@@ -1,0 +1,1 @@
+"""``dnslb steer``: shows, writes and removes the records of steered names."""

@@ -1,0 +1,69 @@
+"""The interface through which ``dnslb steer`` reads and replaces the records of a steered name."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from dnslb.model.dns.records import RRset
+from dnslb.model.steering import SteeredName
+
+
+@dataclass(frozen=True, slots=True)
+class NameRecord:
+    """A record, or at Route 53 a record set, that determines a name's addresses."""
+
+    text: str
+    """One line with all its fields, by which it is shown, saved and compared."""
+    values: tuple[str, ...] = field(compare=False)
+    """The addresses that it has, and the names that it refers to, with their final dots."""
+    raw: object = field(compare=False)
+    """The provider's own form of it."""
+
+
+class NameContents(NamedTuple):
+    """What a provider has at one name."""
+
+    records: Sequence[NameRecord]
+    other_rtypes: frozenset[str]
+    """The types of its other records, such as MX, which are never changed."""
+
+
+class SteeringRequest(NamedTuple):
+    """The input from which a provider builds a steering record."""
+
+    steered: SteeredName
+    current: NameContents
+    rrsets_by_pool: Mapping[str, Sequence[RRset]]
+    """What each pool publishes now."""
+    rtypes: Collection[str]
+    """The record types of the used pools, including those whose addresses are all down."""
+    ttl: int
+
+
+class BuiltRecords(NamedTuple):
+    """The records that a name should have."""
+
+    records: Sequence[NameRecord]
+    notes: Sequence[str] = ()
+    """What the operator should know about them."""
+
+
+class SteeringZone(Protocol):
+    """One zone at a provider that can steer. Its async methods raise `ProviderError`."""
+
+    needs_trial: bool
+    """Whether the provider accepts records that its name servers may be unable to serve."""
+
+    async def read(self, name: str) -> NameContents:
+        """Read a name, and refuse if its records cannot be replaced safely."""
+
+    async def build_steering(self, request: SteeringRequest) -> BuiltRecords:
+        """Build the records that steer a name, and refuse if they cannot work here."""
+
+    def build_plain(self, rrset: RRset) -> Sequence[NameRecord]:
+        """Build ordinary records."""
+
+    async def replace(self, old: Sequence[NameRecord], new: Sequence[NameRecord]) -> None:
+        """Replace ``old``, which are all records of their names, in one atomic change."""
