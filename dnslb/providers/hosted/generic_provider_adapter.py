@@ -21,7 +21,8 @@ from itertools import groupby
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
-from dnslb.model.dns.records import PartlyWritten
+from dnslb.model.cname import ADDRESS_RTYPES
+from dnslb.model.dns.records import PartlyWritten, RRsetKey
 from dnslb.model.names import marker_name
 from dnslb.net.watchable import Watchable
 from dnslb.providers.common.call_order import CURRENT_TURN
@@ -45,6 +46,12 @@ class HostedZone:
         self.reader = HostedZoneReader(api, zone)
         self.supports_conditional_writes: bool | None = None
         """Whether the service accepts batches that depend on the marker; None if not yet known."""
+        self.suspect_deletions: set[RRsetKey] = set()
+        """The deletions of one address family that were refused together with the other's edit.
+
+        The retry sends them last, so that they cannot block the other family's failover. AWS does
+        not document whether the target of an alias, such as a pool, can be deleted.
+        """
         self._api = api
         self._zone = zone
         self._unconditional_zones = unconditional
@@ -173,18 +180,26 @@ class HostedSession:
         edits_marker = any(edit.key.name == name for edit in edits)
         condition_records = () if edits_marker else txt_records_at(contents, name)
         self._has_written = True
-        batches = list(_split_batches(self._service.api, edits))
+        hosted_zone = self._service.zone(zone)
+        last_keys = hosted_zone.suspect_deletions & _family_deletions(edits)
+        hosted_zone.suspect_deletions -= {edit.key for edit in edits}
+        batches = [
+            *_split_batches(self._service.api, [e for e in edits if e.key not in last_keys]),
+            *_split_batches(self._service.api, [e for e in edits if e.key in last_keys]),
+        ]
         for index, batch in enumerate(batches):
             failure = PartlyWritten({edit.key: None for chunk in batches[index:] for edit in chunk})
             if CURRENT_TURN.get().is_displaced:
                 raise failure
             try:
-                await self._service.zone(zone).send(Batch(zone, contents, batch, condition_records))
+                await hosted_zone.send(Batch(zone, contents, batch, condition_records))
             except PartlyWritten:
                 raise failure from None
             except ProviderError as error:
                 if not index:
                     await self._raise_if_misclassified(zone, contents, edits, error)
+                    if isinstance(error, ProviderRefusal):
+                        hosted_zone.suspect_deletions |= _family_deletions(edits)
                     raise
                 raise OutcomeUnknown(
                     f"the update of {zone} was only partly written, so the zone will be read "
@@ -219,6 +234,13 @@ class HostedSession:
     async def aclose(self) -> None:
         """Do nothing: all sessions share the API's connections."""
         await trio.lowlevel.checkpoint()
+
+
+def _family_deletions(edits: Sequence[RRsetEdit]) -> set[RRsetKey]:
+    """Return the deleted A or AAAA RRsets whose name gets addresses of the other family."""
+    address_edits = [edit for edit in edits if edit.key.rtype in ADDRESS_RTYPES]
+    names = {edit.key.name for edit in address_edits if edit.values}
+    return {edit.key for edit in address_edits if not edit.values and edit.key.name in names}
 
 
 def _split_batches(api: HostedApi, edits: Sequence[RRsetEdit]) -> Iterator[list[RRsetEdit]]:
