@@ -3,10 +3,10 @@
     python -m tests.bench.bench_soak [--baseline WHEEL] [--changes N] [--only single|cluster]
 
 All installations follow the same web servers and targets file at the same time. A round changes
-every name at once, which makes a change cheap, and ends when all of them have updated BIND.
+the records of about 140 names on a few servers, and ends when every BIND returns them.
 
 Goal: over 20,000 changes, a process grows by at most 5% in the second half, and ends below 1.5
-times its size after the first minute.
+times its size after the first minute. An installation stops once all its processes exceed that.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import compileall
 import signal
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
@@ -26,18 +27,15 @@ from tests.bench.side_by_side.baseline import add_baseline_option, with_baseline
 from tests.bench.side_by_side.figures import render_text_table
 from tests.bench.side_by_side.programs import cpu_s
 from tests.churn.processes import Cluster, Single, WebServers, running
-from tests.churn.workload import Churn
+from tests.churn.workload import BATCHED, Churn
 
-NAME_COUNT = 80
-CHECK_INTERVAL_S = 3
-ROUND_S = 6.0
+CHECK_INTERVAL_S = 2
+ROUND_S = 10.5
 """The shortest round. The state keeps withdrawals for 11 minutes, about the first half."""
 ROUND_S_MAX = 30.0
 ROUNDS_PER_TRANSFER = 10
 SMOOTHING_ROUNDS = 5
-
-Sample = dict[int, float]
-"""The resident memory in MB, by process id."""
+GROWTH_MAX = 1.5
 
 
 def resident_mb(pid: int) -> float:
@@ -61,35 +59,60 @@ async def follow_round(program: Single, churn: Churn) -> None:
         print(f"round {churn.round}, {program.title}: {problem}", file=sys.stderr)
 
 
+class MemoryLog:
+    """The resident memory of an installation's processes after each round."""
+
+    def __init__(self, program: Single) -> None:
+        self.program = program
+        self._sizes_by_pid: dict[int, list[float]] = {pid: [] for pid in program.member_pids}
+        self._first_minute_by_pid: dict[int, float] = {}
+
+    def record(self, elapsed_s: float) -> list[float]:
+        for pid, sizes_mb in self._sizes_by_pid.items():
+            sizes_mb.append(resident_mb(pid))
+            if elapsed_s <= 60 or len(sizes_mb) == 1:
+                self._first_minute_by_pid[pid] = sizes_mb[-1]
+        return [sizes_mb[-1] for sizes_mb in self._sizes_by_pid.values()]
+
+    def _figures_mb(self, pid: int) -> tuple[float, float, float]:
+        sizes_mb = self._sizes_by_pid[pid]
+        half_mb = median(sizes_mb[: len(sizes_mb) // 2 + 1][-SMOOTHING_ROUNDS:])
+        return self._first_minute_by_pid[pid], half_mb, median(sizes_mb[-SMOOTHING_ROUNDS:])
+
+    @property
+    def has_missed_goal(self) -> bool:
+        figures = map(self._figures_mb, self._sizes_by_pid)
+        return all(end_mb > GROWTH_MAX * first_mb for first_mb, _, end_mb in figures)
+
+    def rows(self, change_count: int) -> Iterator[list[str]]:
+        for pid in self._sizes_by_pid:
+            first_mb, half_mb, end_mb = self._figures_mb(pid)
+            cells = [f"{mb:.1f} MB" for mb in (first_mb, half_mb, end_mb)]
+            cells += f"{end_mb / half_mb - 1:+.1%}", f"{end_mb / first_mb:.2f}"
+            yield [self.program.title, str(change_count), *cells, f"{cpu_s(pid):.0f} s"]
+
+
 async def soak(programs: list[Single], churn: Churn, servers: WebServers, change_count: int) -> str:
-    pids = [pid for program in programs for pid in program.member_pids]
     await trio.sleep(15)
     start_time = trio.current_time()
-    samples: list[Sample] = []
-    first_minute: Sample = {}
-    while churn.change_count < change_count:
+    logs = [*map(MemoryLog, programs)]
+    rows = [["", "changes", "first minute", "half", "end", "second half", "end / first", "CPU"]]
+    while logs:
         churn.advance()
         servers.addresses = churn.running_addresses
         churn.write_targets()
         async with trio.open_nursery() as nursery:
-            for program in programs:
-                nursery.start_soon(follow_round, program, churn)
-        samples.append({pid: resident_mb(pid) for pid in pids})
-        if not first_minute or trio.current_time() <= start_time + 60:
-            first_minute = samples[-1]
-        if churn.round % 10 == 0:
-            sizes = " ".join(f"{mb:.1f}" for mb in samples[-1].values())
-            print(f"{churn.change_count} changes: {sizes} MB", file=sys.stderr)
-    title = f"{churn.change_count} changes in {(trio.current_time() - start_time) / 60:.0f} min"
-    rows = [[title, "first minute", "half", "end", "second half", "end / first minute", "CPU"]]
-    for program in programs:
-        for pid in program.member_pids:
-            sizes_mb = [sample[pid] for sample in samples]
-            half_mb = median(sizes_mb[: len(samples) // 2 + 1][-SMOOTHING_ROUNDS:])
-            end_mb = median(sizes_mb[-SMOOTHING_ROUNDS:])
-            cells = [f"{mb:.1f} MB" for mb in (first_minute[pid], half_mb, end_mb)]
-            cells += f"{end_mb / half_mb - 1:+.1%}", f"{end_mb / first_minute[pid]:.2f}"
-            rows.append([program.title, *cells, f"{cpu_s(pid):.0f} s"])
+            for log in logs:
+                nursery.start_soon(follow_round, log.program, churn)
+        elapsed_s = trio.current_time() - start_time
+        sizes = " ".join(f"{mb:.1f}" for log in logs for mb in log.record(elapsed_s))
+        if churn.round % 5 == 0:
+            print(f"{elapsed_s:.0f} s, {churn.change_count} changes: {sizes} MB", file=sys.stderr)
+        for log in [*logs]:
+            if churn.change_count >= change_count or log.has_missed_goal:
+                rows += log.rows(churn.change_count)
+                logs.remove(log)
+                log.program.stop()
     return render_text_table(rows)
 
 
@@ -111,7 +134,7 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="dnslb-soak-") as name,
         with_baselines(selected, options.baseline) as classes,
     ):
-        churn = Churn(Path(name) / "names.json", NAME_COUNT, servers.port, CHECK_INTERVAL_S)
+        churn = Churn(Path(name) / "names.json", BATCHED, servers.port, CHECK_INTERVAL_S)
         servers.addresses = churn.running_addresses
         churn.write_targets()
         with running(classes, Path(name), churn.tables_toml) as programs:

@@ -13,25 +13,40 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
+from unittest import mock
 
+from dnslb.model.caches import clear_caches
 from tests.churn.simulated import run_simulated_churn
 from tests.churn.workload import Churn
 
 _CONTAINER_TYPES = (dict, list, set, frozenset, deque, tuple)
+_DEQUE_LENGTH_MAX = 1000
+"""A deque with a limit up to this is bounded, and is not counted."""
+_SMALL_LIMITS = {
+    "dnslb.control.history.load_recent_changes.RECENT_CHANGES_MAX": 20,
+    "dnslb.decide.status.change_history.FINISHED_CHANGES_MAX": 20,
+    "dnslb.model.caches.SPARE_ENTRIES_MAX": 4,
+    "dnslb.model.operator_commands.HISTORY_MAX": 8,
+    "dnslb.verify.answer_history.SPARE_ENTRIES_MAX": 4,
+}
+"""With these, the bounded histories are full before the first count."""
 
 
 def count_retained() -> Counter[str]:
     """Count dnslb's objects by class, and the entries of its containers by their attribute."""
     counts: Counter[str] = Counter()
+    clear_caches()  # `MemoryReclaimer` does both in a real process.
     gc.collect()
     for owner in gc.get_objects():
         is_module = isinstance(owner, ModuleType)
         module = owner.__name__ if is_module else str(type(owner).__module__)
-        if not module.startswith(("dnslb", "pysyncobj", "trio")):
+        if not module.startswith(("dnslb", "pysyncobj")):
             continue
         label = module if is_module else type(owner).__name__
         counts[label] += 1
         for name, value in _attributes(owner):
+            if isinstance(value, deque) and value.maxlen and value.maxlen <= _DEQUE_LENGTH_MAX:
+                continue
             if isinstance(value, _CONTAINER_TYPES):
                 counts[f"{label}.{name}"] += _entry_count(value)
             elif hasattr(type(value), "cache_info"):
@@ -59,6 +74,8 @@ def main() -> None:
         if churn.round in (round_count // 2, round_count):
             samples.append(count_retained())
 
+    for target, limit in _SMALL_LIMITS.items():
+        mock.patch(target, limit).start()
     with tempfile.TemporaryDirectory() as name:
         run_simulated_churn(
             Path(name), member_count, round_count, round_s, interval_s=5, on_round=on_round

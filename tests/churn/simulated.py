@@ -12,7 +12,7 @@ import trio
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
-from tests.churn.workload import ZONE, Churn
+from tests.churn.workload import REALISTIC, ZONE, Churn
 from tests.generated import io_doubles
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.name_servers import values_at
@@ -39,7 +39,7 @@ def run_simulated_churn(
     scenario = Scenario(
         1, names, members=member_count, raft_profile="wan", journal=True, guard=False
     )
-    churn = Churn(directory / "churn.json", 8, 80, interval_s)
+    churn = Churn(directory / "churn.json", REALISTIC, 80, interval_s)
     clock = io_doubles.JumpingClock()
     simulation = Simulation(GroundTruth(scenario, clock.current_time), directory)
 
@@ -76,6 +76,12 @@ def run_simulated_churn(
                 on_round(churn)
             simulation.nursery.cancel_scope.cancel()
 
-    logging.getLogger("dnslb").addHandler(logging.NullHandler())
-    with mock.patch.object(io_doubles, "FakeCheckBackend", Checks), patched_io(simulation, clock):
+    logging.disable(logging.WARNING)
+    # Nobody else edits the zone, and the double's responses would cost more than the churn.
+    rare_polls = mock.patch("dnslb.providers.bind.soa_polling.ROUND_S", 60.0)
+    with (
+        rare_polls,
+        mock.patch.object(io_doubles, "FakeCheckBackend", Checks),
+        patched_io(simulation, clock),
+    ):
         trio.run(run, clock=clock)
