@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from dnslb.daemon.commands.inherited_caches import with_caches
+from dnslb.daemon.coordinators.carried_caches import with_caches
 from dnslb.election import state_codec
 from dnslb.election.singleton import StateFileStore
 from dnslb.errors import CommandRefused, NoLeader, NotLeader, StoreError

@@ -9,8 +9,8 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
-from dnslb.daemon.commands.inherited_caches import ENTRIES_MAX, with_caches
 from dnslb.daemon.commands.submit import DaemonOperations
+from dnslb.daemon.coordinators.carried_caches import ENTRIES_MAX, with_caches
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.model.dns.records import OldTtl, RRsetKey
