@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from dnslb.api.codec import to_time
+from dnslb.api.text import first_sentence
 from dnslb.model.views.status import SEVERITIES, OpenIncident
 
 INCIDENT_EVENT = "incident"
@@ -48,5 +49,5 @@ class IncidentEventLogger:
             self._log("resolved", incident, incident.title)
 
     def _log(self, phase: str, incident: OpenIncident, detail: str) -> None:
-        message = f"{incident.id} {phase} ({incident.severity}): {detail}"
+        message = f"{incident.id} {phase} ({incident.severity}): {first_sentence(detail)}"
         self._record_event(INCIDENT_EVENT, message, phase=phase, **incident_fields(incident))

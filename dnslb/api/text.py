@@ -78,3 +78,7 @@ def describe_obsolete_ids(ids: Sequence[str]) -> str:
 def in_more_names(count: int) -> str:
     """Return the end of the message of an event that has the field ``more_names``."""
     return f", in {plural(count, 'more name')}"
+
+
+def first_sentence(text: str) -> str:
+    return text.partition(". ")[0]

@@ -6,7 +6,7 @@ The controller makes the forecast with the rules that it applies to the real com
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
 from dnslb.api import messages
@@ -121,6 +121,8 @@ class _PreviewBuilder:
             self._describe_approval()
         elif site_in(self._commands[0].subjects[0]) is not None:
             self._describe_site()
+        elif len(forecast.names) > ITEMS_SHOWN_MAX and not any(c.lb for c in self._commands):
+            self._describe_servers()
         else:
             self._describe_endpoints()
         replacements = dict.fromkeys(o.replacement for o in accepted if o.replacement)
@@ -177,7 +179,9 @@ class _PreviewBuilder:
             if is_batch:
                 self._list_subjects(outcome.name)
             self._describe_records(outcome, is_brief=is_batch or self._kind != "drain")
-            self._warn_about_selection(outcome)
+            for text, is_risky in self._selection_warnings(outcome):
+                self._warn(text)
+                self._needs_confirmation |= is_risky
 
     def _describe_capacity(self, outcome: NameOutcome, *, is_batch: bool) -> str:
         before = outcome.healthy_before
@@ -216,20 +220,21 @@ class _PreviewBuilder:
         elif not has_changes:
             self._add("no DNS change")
 
-    def _warn_about_selection(self, outcome: NameOutcome) -> None:
+    def _selection_warnings(self, outcome: NameOutcome) -> Iterator[tuple[str, bool]]:
+        """Yield each warning about a name, and whether it calls for a confirmation."""
         if outcome.is_failover:
-            self._warn("a standby priority takes over")
+            yield "a standby priority takes over", False
         if self._kind in _REMOVING_COMMANDS and (kept := outcome.selected & outcome.desired):
-            self._warn_and_confirm(f"{_subject(kept)} kept in DNS: {outcome.explanation}")
+            yield f"{_subject(kept)} kept in DNS: {outcome.explanation}", True
         elif outcome.healthy_before and not outcome.healthy_after:
-            self._warn_and_confirm("no healthy endpoint remains")
+            yield "no healthy endpoint remains", True
         if self._kind == "force-up":
             failing = ((s, a) for a, s in outcome.failing.items() if a in outcome.selected)
             for state, addresses in sorted(group_pairs(failing).items()):
                 health = "down" if state == "down" else "not known to be healthy"
-                self._warn_and_confirm(f"{_subject(addresses)} {health}, but will get clients")
+                yield f"{_subject(addresses)} {health}, but will get clients", True
 
-    # ---------------------------------------------------------------------------------- whole sites
+    # ---------------------------------------------------------------------- whole sites and servers
 
     def _describe_site(self) -> None:
         names = self._forecast.names
@@ -244,10 +249,28 @@ class _PreviewBuilder:
             self._warn(f"the site stays in DNS for {_join(lbs)}: {cause}")
         self._warn_about_holds()
 
+    def _describe_servers(self) -> None:
+        """Sum up a command for servers that many names share, and give each warning once."""
+        if self._kind == "clear":
+            self._describe_clear("health checks apply again")
+        self._add_totals()
+        self._warn_about_holds()
+        names = self._forecast.names
+        warnings = ((w, o.name) for o in names for w in self._selection_warnings(o))
+        for (text, is_risky), lbs in group_pairs(warnings).items():
+            self._warn(f"{text}, in {lbs[0] if len(lbs) == 1 else _format_count(len(lbs), 'name')}")
+            self._needs_confirmation |= is_risky
+
     def _warn_about_holds(self) -> None:
         names = self._forecast.names
-        for blocker, lbs in group_pairs((o.blocker, o.name) for o in names if o.blocker).items():
-            self._warn(f"DNS is not updated for {_join(lbs)}: {blocker}")
+        blocked = group_pairs((o.blocker, o.name) for o in names if o.blocker)
+        if len(blocked) > ITEMS_SHOWN_MAX:  # The reason for a hold is different for each name.
+            count = sum(map(len, blocked.values()))
+            example = next(iter(blocked))
+            self._warn(f"DNS is not fully updated for {count:,} names; for example, {example}")
+        else:
+            for blocker, lbs in blocked.items():
+                self._warn(f"DNS is not updated for {_join(lbs)}: {blocker}")
         for delay, lbs in group_pairs((o.delay, o.name) for o in names if o.delay).items():
             self._warn(f"the write is delayed for {_join(lbs)}: {delay}")
 

@@ -31,10 +31,12 @@ async def probe_endpoints(
     """
     selector = normalize_selector(subject)
     results: dict[Monitor, messages.ProbeResult] = {}
-    for name in status.loadbalancers if lb_names is None else lb_names:
+    for name in sorted(status.loadbalancers) if lb_names is None else lb_names:
         for view in status.loadbalancers[name].endpoints:
             for monitor in view.monitors if view.matches_selector(selector) else ():
-                results[monitor] = {"lb": name, "check": monitor.url, "passed": None, "message": ""}
+                results.setdefault(
+                    monitor, {"lb": name, "check": monitor.url, "passed": None, "message": ""}
+                )
         await trio.lowlevel.checkpoint()
     if not results:
         raise CommandRefused(f"no endpoint matches {subject[:200]}; dnslbctl endpoints lists them")

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import Malformed, to_time
 from dnslb.api.servers import (
     SORT_KEYS,
@@ -85,7 +86,7 @@ def server_chunks(status: Status, query: ServerQuery) -> Iterator[bytes]:
             selected.add(view.endpoint.address)
         if index % _ITEMS_PER_STEP == 0:
             yield b""
-    alerts = {a.subject: alert_message(a) for a in status.attention if a.kind == "unstable"}
+    alerts = {a.subject: alert_message(a) for a in status.attention if a.kind == Kind.UNSTABLE}
     servers = []
     for index, address in enumerate(selected):
         uses = uses_by_address[address]

@@ -35,7 +35,7 @@ from dnslb.ports import Cluster, Operations
 
 COMPARISONS_PER_SENT_ROW = 8
 """How many endpoint rows can be compared for the cost of sending one; used to size chunks."""
-INITIAL_EVENTS_MAX = 200
+INITIAL_EVENTS_MAX = 1000
 _get_summary_fields = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
     "min_published",

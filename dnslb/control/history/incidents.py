@@ -18,7 +18,7 @@ from dnslb.control.serializers import event_message
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.views.status import LogEntry, OpenIncident, Severity
 
-LEAD_TIME_S = 120.0
+LEAD_TIME_S = 45.0
 """A timeline starts this long before its incident, to include what led to it."""
 _TRAILING_TIME_S = 30.0
 """A timeline continues this long after the resolution, to include its notification."""
@@ -133,13 +133,15 @@ class IncidentQueries:
             )
         incident = matches[0 if since_wall is None else -1]
         start_wall = incident.since_wall - LEAD_TIME_S
-        end_wall = (incident.resolved_wall or math.inf) + _TRAILING_TIME_S
+        resolved_wall = incident.resolved_wall or math.inf
+        end_wall = resolved_wall + _TRAILING_TIME_S
         entries, warning = await query_log(self.history, self.live_entries, start_wall, end_wall)
         relevant = (
             entry
             for entry in entries
             if entry.kind not in _MINOR_KINDS
             if entry.fields.get("incident", incident_id) == incident_id
+            if entry.at_wall <= resolved_wall or "incident" in entry.fields
         )
         events = await trio.to_thread.run_sync(
             lambda: [event_message(seq, entry) for seq, entry in enumerate(relevant, 1)]

@@ -223,9 +223,8 @@ class HistoryQueries:
         ``live_entries`` is the in-memory event log, whose entries may not be in the journal yet.
         """
         selection = _Selection(since_wall, until_wall, kinds)
-        first_live_wall = live_entries[0].at_wall if live_entries else math.inf
         local = await self._query_journal(
-            lambda archive: _read_member_events(archive, selection, first_live_wall)
+            lambda archive: _read_member_events(archive, selection, live_entries)
         )
         recent_entries = filter(selection.includes, live_entries)
         local_events = local.value._replace(events=[*local.value.events, *recent_entries])
@@ -429,10 +428,24 @@ def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Membe
 
 
 def _read_member_events(
-    archive: Archive, selection: _Selection, before_wall: float = math.inf
+    archive: Archive, selection: _Selection, live_entries: Sequence[LogEntry] = ()
 ) -> MemberEvents:
+    """Return the journal's events that precede ``live_entries``.
+
+    The events of one pass share a time, and memory may have only the last of them.
+    """
+
+    def key_of(entry: LogEntry) -> tuple[str, str]:
+        return entry.message, str(entry.fields.get("lb"))
+
+    live_wall = live_entries[0].at_wall if live_entries else math.inf
+    live_keys = {key_of(entry) for entry in live_entries if entry.at_wall == live_wall}
     since_wall, until_wall, kinds, _ = selection
-    entries = (e for e in archive.events(since_wall, until_wall, kinds) if e.at_wall < before_wall)
+    entries = (
+        e
+        for e in archive.events(since_wall, until_wall, kinds)
+        if e.at_wall < live_wall or (e.at_wall == live_wall and key_of(e) not in live_keys)
+    )
     return MemberEvents(archive.runs(since_wall), [*deque(entries, maxlen=EVENTS_MAX)])
 
 

@@ -6,9 +6,10 @@ A command takes effect once its changes are durable. This runs only on the lease
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from dnslb.api.approval_advice import SUGGESTED_ARGUMENTS_MAX
 from dnslb.api.text import describe_obsolete_ids, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.commands.context import (
@@ -243,12 +244,21 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
         changes.append(ActivateConfig(context.get_digests_after_approval(config_lbs)))
     config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     descriptions = [f"the configuration of {key}" for key in config_keys]
-    descriptions += [_describe_held_change(h, is_approved=True) for h in other_changes]
+    descriptions += _describe_held_changes(other_changes, is_approved=True)
     message = f"approved {join_limited(descriptions)}"
     lbs = tuple(dict.fromkeys(h.lb for h in held_changes))
     addresses = tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses)))
     held_ids = tuple(h.id for h in held_changes)
     return AcceptedCommand(tuple(changes), message, lbs, addresses, held_ids=held_ids)
+
+
+def _describe_held_changes(holds: Sequence[HeldChange], *, is_approved: bool = False) -> list[str]:
+    """Describe each change, or many withdrawals at once by their servers."""
+    are_withdrawals = all(hold.kind == "withdrawal" and hold.change.after for hold in holds)
+    if are_withdrawals and len(holds) > SUGGESTED_ARGUMENTS_MAX:
+        servers = join_limited(sorted({address for hold in holds for address in hold.addresses}))
+        return [f"{len(holds)} changes that withdraw {servers}"]
+    return [_describe_held_change(hold, is_approved=is_approved) for hold in holds]
 
 
 def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False) -> str:
@@ -263,7 +273,7 @@ def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False)
 def _reject_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
     rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
-    description = join_limited([_describe_held_change(h) for h in held_changes])
+    description = join_limited(_describe_held_changes(held_changes))
     message = f"rejected {description}; DNS is unchanged"
     if kept := {a for h in held_changes if h.kind == "withdrawal" for a in h.addresses}:
         message += f", so clients will keep getting {join_limited(sorted(kept))}"
