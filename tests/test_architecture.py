@@ -115,6 +115,7 @@ CONTRACT_VIOLATIONS = [
     ("pure", "dnslb/ports/bad.py", "import trio"),
     ("pure", "dnslb/api/bad.py", "import socket"),
     ("pure", "dnslb/decide/health/bad.py", "from time import monotonic"),
+    ("apprise", "dnslb/daemon/bad.py", "import apprise"),
     ("pysyncobj", "dnslb/election/raft_bad.py", "import pysyncobj"),
     ("octodns", "dnslb/providers/bad.py", "from octodns.provider.plan import Plan"),
     ("kubernetes", "dnslb/election/bad.py", "import kubernetes.client"),

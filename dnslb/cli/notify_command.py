@@ -12,6 +12,7 @@ from dnslb.cli.framework.help_pages import NOTIFY_TEST_PAGE
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.config.config import Config
 from dnslb.config.syntax.errors import describe_value
+from dnslb.config.tables.receivers import Receiver
 from dnslb.errors import DnslbError
 
 USAGE = NOTIFY_TEST_PAGE.usage
@@ -33,28 +34,56 @@ def run(argv: Sequence[str]) -> int:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
     from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
-    if notify_config.receiver_description is not None:
-        run_async(lambda: _send_test_alert(config))
-        print(f"{notify_config.receiver_description} accepted a test alert and its resolution")
+    failures = []
+    for receiver, reason in run_async(
+        lambda: _test_receivers(config, notify_config.receivers)
+    ).items():
+        if reason is None:
+            print(f"{receiver} accepted a test alert and its resolution", flush=True)
+        else:
+            failures.append(reason)
     if notify_config.heartbeat is not None:
         url = notify_config.heartbeat.reveal()
-        run_async(lambda: _send_heartbeat(url, f"{notify_config.heartbeat_description}"))
-        print(
-            f"heartbeat sent to {notify_config.heartbeat_description}, which now expects regular "
-            "heartbeats; keep dnslb running, or it may raise an alert"
-        )
+        if (reason := run_async(lambda: _send_heartbeat(url))) is not None:
+            failures.append(f"{notify_config.heartbeat_description} {reason}")
+        else:
+            print(
+                f"heartbeat sent to {notify_config.heartbeat_description}, which now expects "
+                "regular heartbeats; keep dnslb running, or it may raise an alert"
+            )
+    if failures:
+        for reason in failures[:-1]:
+            print(f"dnslb: notify test: {reason}", file=sys.stderr)
+        raise DnslbError(f"notify test: {failures[-1]}")
     return 0
 
 
-async def _send_heartbeat(url: str, receiver: str) -> None:
+async def _send_heartbeat(url: str) -> str | None:
     from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - as above
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
-    if (failure := await WebhookClient(url).send("GET", wall_s())) is not None:
-        raise DnslbError(f"notify test: {receiver} {failure.reason}")
+    failure = await WebhookClient(url).send("GET", wall_s())
+    return None if failure is None else failure.reason
 
 
-async def _send_test_alert(config: Config) -> None:
+async def _test_receivers(
+    config: Config, receivers: Sequence[Receiver]
+) -> dict[Receiver, str | None]:
+    """Test all receivers at once, whatever their severity; return why each failed, if it did."""
+    import trio  # noqa: PLC0415 - as above
+
+    reasons: dict[Receiver, str | None] = dict.fromkeys(receivers)
+
+    async def test(receiver: Receiver) -> None:
+        reasons[receiver] = await _send_test_alert(config, receiver)
+
+    async with trio.open_nursery() as nursery:
+        for receiver in receivers:
+            nursery.start_soon(test, receiver)
+    return reasons
+
+
+async def _send_test_alert(config: Config, receiver: Receiver) -> str | None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.alerts.incidents import Notification  # noqa: PLC0415
     from dnslb.alerts.labels import label_of  # noqa: PLC0415 - as above
@@ -65,7 +94,7 @@ async def _send_test_alert(config: Config) -> None:
 
     assert config.notify is not None
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    sender = Sender(notify_cfg, notify_cfg.receivers[0], config.instance_id)
+    sender = Sender(notify_cfg, receiver, config.instance_id)
     now_wall = wall_s()
     summary = f"test alert from {config.instance_id}: nothing is wrong"
     next_step = "no action is needed"
@@ -75,4 +104,5 @@ async def _send_test_alert(config: Config) -> None:
     resolution = Notification(incident, "resolved")
     for notification in (Notification(incident, "firing", (alert,)), resolution):
         if (failure := await sender.deliver(notification, now_wall)) is not None:
-            raise DnslbError(f"notify test: {failure.reason}")
+            return failure.reason
+    return None

@@ -59,8 +59,8 @@ def load_config(
 ) -> Config:
     """Load the configuration from ``argv`` (flags only), ``environ`` and the file that they name.
 
-    A reload calls this again. With ``is_startup``, a load balancer with an error is marked as
-    faulty instead of failing the load, so that the others can run.
+    A reload calls this again. With ``is_startup``, a load balancer or receiver with an error is
+    marked as faulty instead of failing the load, so that the others can run.
 
     Raises `ConfigProblems` with all errors and warnings.
     """
@@ -70,7 +70,7 @@ def load_config(
     loadbalancers, name_tables, errors = _read_names(values, environ, problems, tolerant=is_startup)
     lbs_and_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
     guard, octodns = _read_guard_and_octodns(values, environ, problems)
-    notify = _read_notify_config(values, environ, problems)
+    notify = _read_notify_config(values, environ, problems, is_startup=is_startup)
     provider_tables = read_providers(values, lbs_and_templates, environ, problems)
     validate_settings(values, lbs_and_templates, problems, has_tables=bool(provider_tables))
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
@@ -221,13 +221,19 @@ def _read_guard_and_octodns(
 
 
 def _read_notify_config(
-    values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector
+    values: SettingValues,
+    environ: Mapping[str, str],
+    problems: ProblemCollector,
+    *,
+    is_startup: bool,
 ) -> NotifyConfig | None:
     document = values.document
     if document is None or "notify" not in document.values:
         return None
     origin = FromFile(document, ("notify",))
-    return read_notify_table(document.values["notify"], origin, environ, problems)
+    return read_notify_table(
+        document.values["notify"], origin, environ, problems, is_startup=is_startup
+    )
 
 
 def _build_config(

@@ -20,7 +20,7 @@ from dnslb.config.tables.http_options import (
     secrets_in_headers,
     world_readable_files,
 )
-from dnslb.config.tables.receivers import Receiver
+from dnslb.config.tables.receivers import RECEIVERS_MAX, Receiver, read_receivers
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
@@ -89,7 +89,8 @@ class NotifyConfig:
     def secrets(self) -> tuple[Secret, ...]:
         header_secrets = secrets_in_headers(self.headers)
         candidates = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
-        return (*header_secrets, *(secret for secret in candidates if secret is not None))
+        urls = (receiver.url for receiver in self.to)
+        return (*header_secrets, *(secret for secret in (*candidates, *urls) if secret is not None))
 
     @property
     def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
@@ -110,13 +111,29 @@ class NotifyConfig:
 
 
 def read_notify_table(
-    table: object, origin: FromFile, environ: Mapping[str, str], problems: ProblemCollector
+    table: object,
+    origin: FromFile,
+    environ: Mapping[str, str],
+    problems: ProblemCollector,
+    *,
+    is_startup: bool = False,
 ) -> NotifyConfig | None:
     """Parse the ``[notify]`` table, or record an error and return None."""
     if not isinstance(table, dict):
         problems.error(origin.where(), f"expected a table [notify], {describe_value(table)}")
         return None
-    settings = read_keys(table, NOTIFY_KEYS, origin, environ, problems)
+    other_keys = {key: value for key, value in table.items() if key != "to"}
+    settings = read_keys(other_keys, NOTIFY_KEYS, origin, environ, problems)
+    if "to" in table:
+        entries = table["to"] if isinstance(table["to"], list) else [table["to"]]
+        if (count := len(entries) + ("command" in table or "webhook" in table)) > RECEIVERS_MAX:
+            problems.error(
+                origin.where("to"), f"{count} receivers exceed the limit of {RECEIVERS_MAX}"
+            )
+            return None
+        settings["to"] = read_receivers(
+            entries, origin.child("to"), environ, problems, is_startup=is_startup
+        )
     header_flag = NotifyKeys.webhook_headers
     if header_flag.field_name in settings:
         with problems.recording_errors(origin, header_flag.key):
@@ -132,9 +149,14 @@ def read_notify_table(
         config = with_authorization_header(config, environ)
         HttpOptions(headers=config.headers)
         if config.command and config.webhook is not None:
-            raise InvalidValue("command and webhook are both set; keep only one of them")
+            raise InvalidValue(
+                "command and webhook are both set; keep only one of them, or move the command into "
+                "the list: to = [{ command = ... }]"
+            )
         if not config.sends_alerts and config.heartbeat is None:
-            raise InvalidValue("no destination is configured; set command, webhook or heartbeat")
+            raise InvalidValue(
+                "no destination is configured; set to, command, webhook or heartbeat"
+            )
     except InvalidValue as error:
         problems.error(origin.where(), str(error))
         return None
@@ -150,7 +172,7 @@ def _check_destinations(
         problems.warn(origin.where("command"), reason)
     for key in () if config.sends_alerts else _MESSAGE_KEYS:
         if key in table:
-            problems.warn(origin.where(key), "has no effect without command or webhook")
+            problems.warn(origin.where(key), "has no effect without to, command or webhook")
     if config.webhook is None:
         for key in ("webhook-secret", "webhook-headers", *LOGIN_KEYS):
             if key in table:

@@ -1,11 +1,21 @@
-"""Describes the receivers of notifications."""
+"""Describes the receivers of notifications, and parses their list, ``to`` in ``[notify]``."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from dnslb.config.syntax.errors import ProblemCollector
+from dnslb.config.syntax.flag_types import SECRET, ValueReader
+from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.table_keys import RECEIVER_KEYS, read_keys
+from dnslb.errors import LocalError
 from dnslb.model.views.status import Severity
+from dnslb.net.messaging.services import PAGERDUTY, service_name
+from dnslb.net.system.programs import not_executable_reason
+
+RECEIVERS_MAX = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +31,8 @@ class Receiver:
     """An Apprise URL, or at position 0 that of the webhook."""
     severity: Severity = "info"
     """The lowest severity that it gets."""
+    error: str = ""
+    """Why its entry is unusable, worded to follow its name. Only a starting daemon accepts that."""
 
     def __str__(self) -> str:
         return f"receiver {self.position} ({self.service})" if self.position else self.service
@@ -29,3 +41,81 @@ class Receiver:
     def destination(self) -> object:
         """What identifies it across reloads, even if it moves or its secret file is rotated."""
         return self.command if self.url is None else self.url.file or self.url
+
+
+def url_receiver(position: int, url: Secret, severity: Severity = "info") -> Receiver:
+    service = service_name(url.reveal().strip())
+    if service == PAGERDUTY.name and severity == "info":
+        severity = "warning"  # A failover is never resolved, so it must not open an incident.
+    return Receiver(position, service, url=url, severity=severity)
+
+
+def read_receivers(
+    entries: list[object],
+    origin: FromFile,
+    environ: Mapping[str, str],
+    problems: ProblemCollector,
+    *,
+    is_startup: bool,
+) -> tuple[Receiver, ...]:
+    """Parse the entries of ``to``, and record an error for each invalid one.
+
+    With ``is_startup``, nothing about a receiver may prevent or delay failover. An invalid entry
+    then becomes a receiver with an ``error``, and the notifier checks the URLs later.
+    """
+    receivers = []
+    for index, entry in enumerate(entries):
+        error_count = problems.error_count
+        receiver = _read_receiver(index + 1, entry, origin.child(index), environ, problems)
+        errors = problems.pop_errors_after(error_count) if is_startup else ()
+        for error in errors:
+            problems.warn(error.place, error.sentence)
+        reason = f"has an invalid entry ({errors[0]})" if errors else ""
+        receivers.append(receiver or Receiver(index + 1, "unknown service", error=reason))
+    try:
+        for receiver, reason in () if is_startup else check_urls(receivers):
+            problems.error(origin.where(receiver.position - 1), f"{receiver} {reason}")
+    except LocalError as worker_error:
+        problems.warn(origin.where(), f"the URLs were not checked, because {worker_error}")
+    return tuple(receivers)
+
+
+def _read_receiver(
+    position: int,
+    entry: object,
+    origin: FromFile,
+    environ: Mapping[str, str],
+    problems: ProblemCollector,
+) -> Receiver | None:
+    if isinstance(entry, str):
+        url = ValueReader(SECRET, origin, problems, environ).read((entry,))
+        return url_receiver(position, url) if isinstance(url, Secret) else None
+    if not isinstance(entry, dict) or ("url" in entry) == ("command" in entry):
+        problems.error(origin.where(), "expected a URL, or a table with either url or command")
+        return None
+    settings = read_keys(entry, RECEIVER_KEYS, origin, environ, problems)
+    if "url" in settings:
+        return url_receiver(position, **settings)
+    if "command" not in settings:
+        return None
+    program = settings["command"][0]
+    if "://" in program:
+        problems.error(origin.where("command"), "expected a command, found a URL; use the key url")
+        return None
+    if (reason := not_executable_reason(program)) is not None:
+        problems.warn(origin.where("command"), reason)
+    return Receiver(position, f"command {program}", **settings)
+
+
+def check_urls(receivers: Iterable[Receiver]) -> list[tuple[Receiver, str]]:
+    """Return the receivers whose Apprise URL is refused, each with the reason.
+
+    This call blocks, and sends nothing. Raises `LocalError` if Apprise cannot be run.
+    """
+    urls = {one: one.url.reveal().strip() for one in receivers if one.position and one.url}
+    if not urls:
+        return []
+    from dnslb.net.messaging.client import validate_urls  # noqa: PLC0415 - lazy: it loads trio
+
+    failures = zip(urls, validate_urls(list(urls.values())), strict=True)
+    return [(receiver, failure.reason) for receiver, failure in failures if failure is not None]

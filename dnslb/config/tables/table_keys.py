@@ -461,6 +461,9 @@ class GuardKeys:
 class NotifyKeys:
     """Keys of the [notify] table, which configures alert notifications."""
 
+    to = Flag[Any](
+        "to", list_of(SECRET), (), "the receivers: URLs, or tables with `url` or `command`"
+    )
     command = Flag[Any](
         "command",
         ValueKind("TEXT", "a command and its arguments", _parse_command),
@@ -504,6 +507,16 @@ class NotifyKeys:
     )
     failovers = Flag[Any](
         "failovers", SWITCH, False, "also send a message for each failover and recovery"
+    )
+
+
+class ReceiverKeys:
+    """Keys of a table in the list ``to`` of [notify]."""
+
+    url = Flag[Any]("url", SECRET, None, "the Apprise URL of a mail, chat or paging service")
+    command = Flag[Any]("command", NotifyKeys.command.kind, None, "the command to run instead")
+    severity = Flag[Any](
+        "severity", choice("info", "warning", "critical"), "info", "the lowest severity to send"
     )
 
 
@@ -605,12 +618,14 @@ NEW_NAME_KEYS = flags_by_key(NewNameKeys)
 DISCOVER_KEYS = flags_by_key(DiscoverKeys, NewNameKeys)
 GUARD_KEYS = flags_by_key(GuardKeys)
 NOTIFY_KEYS = flags_by_key(NotifyKeys)
+RECEIVER_KEYS = flags_by_key(ReceiverKeys)
 OCTODNS_KEYS = flags_by_key(OctodnsKeys)
 _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
     'a table [lb."NAME"]': ALL_LB_KEYS,
     'a table [discover."DOMAIN"]': DISCOVER_KEYS,
     "[guard]": GUARD_KEYS,
     "[notify]": NOTIFY_KEYS,
+    "a receiver, such as to = [{ url = URL, ... }] in [notify]": ("severity",),
     "an endpoint, such as { monitor = URL, ... }": ENDPOINT_KEYS,
 }
 

@@ -1,4 +1,4 @@
-"""Delivers incident notifications by running a command or calling a webhook.
+"""Delivers incident notifications through Apprise, a command or a webhook.
 
 Webhooks follow Standard Webhooks (https://www.standardwebhooks.com).
 """
@@ -13,7 +13,7 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from email.utils import parsedate_to_datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import httpx
 import trio
@@ -24,7 +24,7 @@ from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
 from dnslb.api.text import plural
-from dnslb.config.syntax.value_parsing import format_duration
+from dnslb.config.syntax.value_parsing import Secret, format_duration
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
 from dnslb.config.tables.receivers import Receiver
@@ -35,6 +35,9 @@ from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.sanitize_text import to_printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import PROXY_VARIABLES, proxy_for
+from dnslb.net.messaging.client import send_message
+from dnslb.net.messaging.protocol import Message
+from dnslb.net.messaging.services import service_name
 from dnslb.net.system.subprocesses import run_command, safe_environment
 from dnslb.net.tls import TlsFiles, client_context
 
@@ -151,7 +154,11 @@ class Sender:
         """
         payload = build_payload(message, self._instance_id, wall_s, self._config)
         body = encode(payload)
-        if self._webhook_client is None:
+        if self._receiver.error:
+            failure: DeliveryFailure | None = DeliveryFailure(self._receiver.error)
+        elif self._receiver.position and self._receiver.url is not None:
+            failure = await self._send_to_service(self._receiver.url, payload, wall_s)
+        elif self._webhook_client is None:
             failure = await _run_notify_command(self._receiver.command, payload, body)
         else:
             headers = httpx.Headers({"Content-Type": "application/json"})
@@ -164,6 +171,20 @@ class Sender:
         if self._webhook_client is not None:
             await trio.to_thread.run_sync(self._reread_secrets)
         return failure._replace(reason=f"{self._receiver} {failure.reason}")
+
+    async def _send_to_service(
+        self, url: Secret, payload: Mapping[str, Any], now_wall: float
+    ) -> DeliveryFailure | None:
+        """Send a message through Apprise. After a failure, reread the URL for the next attempt."""
+        message = Message(*(payload[field] for field in Message._fields))
+        if (failure := await send_message(url.reveal().strip(), message)) is None:
+            return None
+        url = await trio.to_thread.run_sync(url.reread)
+        # Another service needs a reload, since it changes the receiver's name and its messages.
+        if service_name(url.reveal().strip()) == self._receiver.service:
+            mask_secret(url.reveal())
+            self._receiver = replace(self._receiver, url=url)
+        return DeliveryFailure(failure.reason, _parse_retry_after_s(failure.retry_after, now_wall))
 
     def _reread_secrets(self) -> None:
         """Reread the webhook's secret files for the next attempt. This call blocks."""
@@ -292,6 +313,7 @@ def _message_lines(message: Notification) -> list[str]:
             *(() if lines else impact_lines),
             f"  {alert['sentence']}",
             f"  next: {alert['next']}",
+            f"  kind: {alert['kind']}",
         ]
     if (omitted_count := len(alerts) - ALERTS_SHOWN_MAX) > 0:
         lines.append(f"and {plural(omitted_count, 'more alert')}; see dnslbctl status")

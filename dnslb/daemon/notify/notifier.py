@@ -34,6 +34,7 @@ from dnslb.daemon.notify.receiver_queue import (
     QueueContext,
     ReceiverQueue,
     raise_failure_alert,
+    report_invalid_receivers,
 )
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
@@ -164,6 +165,7 @@ class AlertNotifier:
             async with trio.open_nursery() as nursery:
                 for run_task in (
                     partial(self._track_incidents, nursery),
+                    lambda: report_invalid_receivers(tuple(self._queues)),
                     partial(self._save_loop, self._local_store, lambda: self.tracker.own),
                     partial(self._save_loop, self._shared_store, lambda: self.tracker.shared_log),
                 ):
@@ -309,7 +311,7 @@ async def _restart_on_error(
 ) -> None:
     while True:
         try:
-            await run_task()
+            return await run_task()
         except Exception as error:
             # A bug in notifications must not stop DNS failover.
             log.exception("sending notifications failed: this is a bug in dnslb")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -19,9 +19,10 @@ from dnslb.alerts.receipts import Recipient
 from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.tables.notify import NotifyConfig
-from dnslb.config.tables.receivers import Receiver
+from dnslb.config.tables.receivers import Receiver, check_urls
 from dnslb.daemon.notify.failovers import Failover, FailoverBatch
 from dnslb.election.interfaces import EventRecorder
+from dnslb.errors import LocalError
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import SEVERITIES
 from dnslb.net.backoff import Backoff
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 DELIVERY_ATTEMPTS_MAX = 30
 """The attempts to deliver a message that is not about an open incident: about two hours."""
 FAILURE_ALERT_KIND = Kind.NOTIFY_FAILED
-CHECK_RECEIVER_STEP = (
+_CHECK_RECEIVER_STEP = (
     "check the [notify] settings and the receiver, then run dnslb notify test --config FILE"
 )
 _DELIVERY_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
@@ -88,7 +89,7 @@ class ReceiverQueue:
 
     def reconfigure(self, config: NotifyConfig, receiver: Receiver) -> None:
         """Apply new settings for the same destination, and retry without a backoff."""
-        if str(receiver) != str(self.receiver):
+        if receiver != self.receiver:
             self._clear_failure()
         if config != self._config:
             self._config = config
@@ -197,7 +198,7 @@ class ReceiverQueue:
             context.record_event("notified", text, incident=message.incident.id)
         elif config is self._config:
             self._not_before_mono = context.clock.now().mono + failure.retry_after_s
-            self.report_failure(failure.reason, CHECK_RECEIVER_STEP)
+            self.report_failure(failure.reason, _CHECK_RECEIVER_STEP)
         return failure is None
 
     def report_failure(self, reason: str, next_step: str) -> None:
@@ -213,6 +214,23 @@ class ReceiverQueue:
         if not self.receiver.position:
             return FAILURE_ALERT_KIND
         return f"receiver {self.receiver.position}, {self.receiver.service}"
+
+
+async def report_invalid_receivers(queues: Sequence[ReceiverQueue]) -> None:
+    """Raise the alert of each receiver that a reload would have refused, before it is needed."""
+    reasons = {queue.receiver: queue.receiver.error for queue in queues}
+    if services := [receiver for receiver in reasons if receiver.position and receiver.url]:
+        try:
+            reasons.update(
+                await trio.to_thread.run_sync(check_urls, services, abandon_on_cancel=True)
+            )
+        except LocalError as error:
+            reasons |= dict.fromkeys(services, f"cannot be used ({error})")
+    for queue in queues:
+        if reason := reasons.get(queue.receiver):
+            queue.report_failure(
+                f"{queue.receiver} {reason}", "correct it, then run dnslbctl reload"
+            )
 
 
 def raise_failure_alert(alerts: Alerts, subject: str, reason: str, next_step: str) -> None:

@@ -18,11 +18,17 @@ URL = "expected a URL such as https://host/path"
         ("notify = 1", "dnslb.toml:1: notify: expected a table [notify], found 1"),
         (
             "[notify]",
-            "dnslb.toml:1: notify: no destination is configured; set command, webhook or heartbeat",
+            (
+                "dnslb.toml:1: notify: no destination is configured; set to, command, "
+                "webhook or heartbeat"
+            ),
         ),
         (
             '[notify]\ncommand = "a"\nwebhook = "https://a"',
-            "dnslb.toml:1: notify: command and webhook are both set; keep only one of them",
+            (
+                "dnslb.toml:1: notify: command and webhook are both set; keep only one of them, or "
+                "move the command into the list: to = [{ command = ... }]"
+            ),
         ),
         (
             '[notify]\ncomand = "a"',
@@ -161,4 +167,4 @@ def test_optional_messages_are_off_unless_set(loader: ConfigLoader) -> None:
 
 def test_message_settings_without_a_receiver_cause_a_warning(loader: ConfigLoader) -> None:
     warnings = loader.warnings('[notify]\nheartbeat = "https://example.org/"\nfailovers = true')
-    assert any(text.endswith("has no effect without command or webhook") for text in warnings)
+    assert any(text.endswith("has no effect without to, command or webhook") for text in warnings)

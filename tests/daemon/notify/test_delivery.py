@@ -37,13 +37,7 @@ INCIDENT = Incident(
 FIRING_NOTIFICATION = Notification(INCIDENT, "firing", (ALERT,))
 RESOLVED_NOTIFICATION = Notification(INCIDENT, "resolved")
 SIGNING_KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
-EXAMPLE_SCRIPTS = dict(
-    re.findall(
-        r"### (\w+)\n.*?```python\n(.*?)```",
-        (ROOT / "docs/operations/alerting.md").read_text(),
-        re.DOTALL,
-    )
-) | {
+EXAMPLE_SCRIPTS = {
     name: (ROOT / "docs/deploy/notify" / script).read_text()
     for name, script in (
         ("PagerDuty", "pagerduty"),
@@ -208,7 +202,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "duration_seconds": None,
         "impact": "",
         "text": "critical: all endpoints down (www) [fra-1]\n  www is down: a & b\n"
-        "  next: dnslbctl why www",
+        "  next: dnslbctl why www\n  kind: all-down",
         "instance_id": "fra-1",
         "since": "1970-01-01T00:16:40Z",
         "at": "1970-01-01T00:16:50Z",
@@ -434,6 +428,7 @@ def test_settings_name_the_installation_and_link_the_manual() -> None:
         "reminder: critical: all endpoints down (www) [eu]",
         "  www is down: a & b",
         f"  next: {linked_step}",
+        "  kind: all-down",
         f"manual: {manual_url}/reference/alerts.md#outage",
     ]
     assert payload["problems"][0]["next"] == linked_step
@@ -489,22 +484,6 @@ def install_example_script(name: str, tmp_path: Path, old: str, new: str) -> Not
     script_path = tmp_path / "notify"
     script_path.write_text(EXAMPLE_SCRIPTS[name].replace(old, new))
     return NotifyConfig(command=(sys.executable, str(script_path)))
-
-
-def slack_response(body: dict[str, object]) -> tuple[int, str]:
-    """An incoming webhook, as api.slack.com documents it."""
-    return (200, "ok") if body.get("text") else (400, "no_text")
-
-
-async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
-    request_log = FakeWebhookReceiver(slack_response)
-    with running_http_server(request_log) as url:
-        url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLE_SCRIPTS["Slack"])
-        assert url_match is not None
-        config = install_example_script("Slack", tmp_path, url_match[0], url)
-        assert await deliver(config, FIRING_NOTIFICATION) is None
-    text = json.loads(request_log.bodies[0])["text"]
-    assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
 
 def pagerduty_response(body: dict[str, object]) -> tuple[int, str]:
@@ -566,7 +545,7 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
             is None
         )
     blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
-    title, alert_text, _ = (block["inlines"][0]["text"] for block in blocks)
+    title, alert_text, _, _ = (block["inlines"][0]["text"] for block in blocks)
     assert title.startswith("critical: all endpoints down (www)")
     assert alert_text == "  www is down: a & b"
 

@@ -185,3 +185,13 @@ async def test_shared_id_is_handed_over_and_reused_while_a_receiver_is_broken(
             member.alerts.clear(*LEASE_ALERT_KEY)
             await trio.sleep(count * RESOLVE_S + 5)
             assert member.inboxes["pager"].states("kubernetes") == BOTH_STATES * count
+
+
+async def test_invalid_entry_is_reported_before_there_is_a_page(autojump_clock: MockClock) -> None:
+    config = NotifyConfig(to=(replace(TWO.to[0], error="has an invalid entry"), TWO.to[1]))
+    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+        await trio.sleep(65)
+        member.notifier.reconfigure(TWO)
+        await trio.sleep(RESOLVE_S + 5)
+    assert member.inboxes["pager"].states("notify-failed") == BOTH_STATES
+    assert member.inboxes["chat"].messages == []

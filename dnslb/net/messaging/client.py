@@ -1,0 +1,80 @@
+"""Runs the Apprise worker. URLs are secrets, so they reach it only through a pipe."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+
+import trio
+
+from dnslb.errors import LocalError
+from dnslb.net.http.proxy import PROXY_VARIABLES
+from dnslb.net.messaging.protocol import Failure, Message
+from dnslb.net.system.subprocesses import safe_environment
+
+WORKER_TIMEOUT_S = 30.0
+# -P keeps the working directory out of the import path.
+_WORKER_ARGV = (sys.executable, "-P", "-m", "dnslb.net.messaging.worker")
+_INHERITED_VARIABLES = (*PROXY_VARIABLES, "SSL_CERT_FILE", "SSL_CERT_DIR", "PYTHONPATH")
+
+
+class WorkerError(LocalError):
+    """The worker gave no result, which says nothing about the URLs."""
+
+
+def validate_urls(urls: Sequence[str]) -> list[Failure | None]:
+    """Return why each URL is refused, if it is. Blocks, sends nothing, and raises `WorkerError`."""
+    try:
+        result = subprocess.run(
+            _WORKER_ARGV,
+            input=json.dumps([urls, None]).encode(),
+            capture_output=True,
+            env=_environment(),
+            timeout=WORKER_TIMEOUT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise WorkerError(f"Apprise did not finish within {WORKER_TIMEOUT_S:g} s") from None
+    except OSError as error:
+        raise WorkerError(f"Apprise cannot be started: {error.strerror}") from None
+    return _parse_reply(result)
+
+
+async def send_message(url: str, message: Message) -> Failure | None:
+    """Send a message, and return None if the service accepted it."""
+    try:
+        with trio.move_on_after(WORKER_TIMEOUT_S):
+            result = await trio.run_process(
+                _WORKER_ARGV,
+                stdin=json.dumps([[url], message]).encode(),
+                capture_stdout=True,
+                capture_stderr=True,
+                env=_environment(),
+                check=False,
+                start_new_session=True,  # Ctrl-C at the terminal must reach only the daemon.
+            )
+            return _parse_reply(result)[0]
+    except OSError as error:
+        return Failure(f"failed (Apprise cannot be started: {error.strerror})")
+    except WorkerError as error:
+        return Failure(f"failed ({error})")
+    return Failure(f"did not accept the message within {WORKER_TIMEOUT_S:g} s")
+
+
+def _environment() -> dict[str, str]:
+    inherited = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
+    return safe_environment(os.environ) | inherited
+
+
+def _parse_reply(result: subprocess.CompletedProcess[bytes]) -> list[Failure | None]:
+    if result.returncode < 0:
+        raise WorkerError(f"Apprise was killed by signal {-result.returncode}")
+    if result.returncode:
+        # Any other error could quote a URL.
+        last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        detail = f": {last_line}" if last_line.startswith("ModuleNotFoundError") else ""
+        raise WorkerError(f"Apprise exited with {result.returncode}{detail}")
+    return [fields and Failure(*fields) for fields in json.loads(result.stdout)]

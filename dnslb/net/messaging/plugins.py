@@ -1,0 +1,95 @@
+"""Turns a URL into an Apprise plugin with dnslb's settings, or refuses it. Runs in the worker."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Any
+
+import apprise
+from apprise.plugins import url_to_dict
+
+from dnslb.net.messaging.failures import without_secrets
+from dnslb.net.messaging.services import PAGERDUTY, known_service
+from dnslb.net.messaging.transport import NO_API_KEY
+
+RESPONSE_S_MAX = 10.0
+REFUSED_PAGERS = frozenset(
+    (
+        *("betterstack", "firehydrant", "flowtriq", "goalert", "ilert", "incidentio", "jira"),
+        *("opsgenie", "opsimate", "pagertree", "signl4", "spike", "splunk", "squadcast"),
+        "xmatters",
+    )
+)
+"""The plugins that open incidents, which dnslb does not know how to resolve.
+
+Review the new plugins for this list before allowing a newer Apprise in pyproject.toml.
+"""
+_DISCORD_SUPPRESS_EMBEDS = 4
+_ASSET = apprise.AppriseAsset(
+    app_id="dnslb",
+    app_desc="dnslb",
+    app_url="",
+    image_url_mask="",
+    image_url_logo="",
+    image_path_mask=False,
+    http_redirects=False,
+)
+
+
+class RefusedUrl(Exception):
+    """A URL that dnslb does not send to. The text follows the receiver's name in a sentence."""
+
+
+def load_plugin(url: str, **defaults: object) -> Any:
+    """Return the plugin for a URL; ``defaults`` are for the settings that the URL omits."""
+    if not url.isprintable():
+        raise RefusedUrl("has an invalid URL (it contains a line break or control character)")
+    try:
+        plugin = _instantiate(url, {"cto": RESPONSE_S_MAX, "rto": RESPONSE_S_MAX, **defaults})
+    except RefusedUrl:
+        raise
+    except Exception as error:  # noqa: BLE001 - each plugin has its own parser
+        raise RefusedUrl(f"has an invalid URL ({without_secrets(str(error), url)})") from None
+    is_text = plugin.resolve_format(apprise.NotifyFormat.TEXT) == apprise.NotifyFormat.TEXT
+    # Load no link previews. With Markdown or a template, the message itself is an embed.
+    if plugin_name(type(plugin)) == "discord" and is_text and not plugin.template:
+        plugin.flags = (plugin.flags or 0) | _DISCORD_SUPPRESS_EMBEDS
+    return plugin
+
+
+def plugin_name(plugin_class: type) -> str:
+    """Return the name of a plugin's module or package below `apprise.plugins`."""
+    return plugin_class.__module__.split(".")[2]
+
+
+def _instantiate(url: str, defaults: dict[str, object]) -> Any:
+    plugin_class, settings = _parse(url)
+    if plugin_name(plugin_class) in REFUSED_PAGERS:
+        raise RefusedUrl(
+            "is not supported, because a resolution or a failover could open an incident at "
+            f"{plugin_class.service_name}; use a command for it"
+        )
+    if not plugin_class.enabled:
+        raise RefusedUrl("needs a Python package or a desktop session that is missing on this host")
+    if known_service(url) is PAGERDUTY and not settings["integrationkey"]:
+        settings |= {"integrationkey": settings["apikey"], "apikey": NO_API_KEY}
+    settings |= {key: value for key, value in defaults.items() if not settings.get(key)}
+    return plugin_class(**settings, asset=_ASSET)
+
+
+def _parse(url: str) -> tuple[Any, dict[str, Any]]:
+    """Return a URL's plugin class and its settings."""
+    is_native = url.lower().startswith(("http://", "https://"))
+    if (service := known_service(url)) is not None:
+        module, _, class_name = service.plugin.partition(".")
+        plugin_class = getattr(import_module(f"apprise.plugins.{module}"), class_name)
+        parse = plugin_class.parse_native_url if is_native else plugin_class.parse_url
+        # As in `url_to_dict`, "/#" starts a channel's name and not a fragment.
+        if settings := parse(url.replace("/#", "/%23")):
+            return plugin_class, settings
+    elif settings := url_to_dict(url):
+        return apprise.plugins.N_MGR[settings["schema"]], settings
+    hint = "; for your own HTTP endpoint, set webhook" if is_native and service is None else ""
+    raise RefusedUrl(
+        f"has a URL that Apprise does not recognize (see docs/operations/alerting.md{hint})"
+    )

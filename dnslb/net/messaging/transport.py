@@ -1,0 +1,42 @@
+"""Gives Apprise's HTTP requests the proxies and trusted CAs of dnslb's own. Runs in the worker."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from typing import Any
+
+from requests import PreparedRequest, Response
+from requests.adapters import HTTPAdapter
+
+from dnslb.net.http.proxy import proxy_for
+
+NO_API_KEY = "no-api-key"
+"""Stands in for the API key that Apprise demands for PagerDuty, whose Events API needs none."""
+
+
+def configure_requests(on_response: Callable[[Response], None]) -> None:
+    """Wrap every HTTP request of this process, because the plugins accept no session."""
+    send = HTTPAdapter.send
+    cert_verify = HTTPAdapter.cert_verify
+    ca_paths = ssl.get_default_verify_paths()
+
+    def send_with_settings(
+        adapter: HTTPAdapter, request: PreparedRequest, **options: Any
+    ) -> Response:
+        proxy = proxy_for(str(request.url))
+        options["proxies"] = {"all": proxy} if proxy else {}
+        if request.headers.get("Authorization") == f"Token token={NO_API_KEY}":
+            del request.headers["Authorization"]
+        response = send(adapter, request, **options)
+        on_response(response)
+        return response
+
+    def use_system_cas(adapter: HTTPAdapter, pool: Any, url: str, verify: Any, cert: Any) -> None:
+        cert_verify(adapter, pool, url, verify, cert)
+        if verify is True and (ca_paths.cafile or ca_paths.capath):
+            pool.ca_certs = ca_paths.cafile
+            pool.ca_cert_dir = ca_paths.capath
+
+    HTTPAdapter.cert_verify = use_system_cas  # type: ignore[method-assign, assignment]
+    HTTPAdapter.send = send_with_settings  # type: ignore[method-assign, assignment]
