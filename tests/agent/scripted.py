@@ -15,9 +15,9 @@ from dnslb.agent.upstream import MonitorListResponse, UpstreamClient, UpstreamEr
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
-from dnslb.net.clock import FakeClock
 from dnslb.ports import DeliverReport, Observable
 from dnslb.sources.receiver.codec import WireMonitors
+from tests.fake_clock import FakeClock
 from tests.reasons import decode_reasons
 
 MONITOR_1 = Monitor("tcp", "10.0.0.1", 80)

@@ -22,10 +22,10 @@ from dnslb.daemon.instance import Instance
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
-from dnslb.net.clock import FakeClock
 from dnslb.ports import DeliverReport, Observable
 from tests.doubles.autodns.server import ACCOUNT_CONTEXT, PASSWORD, USER, FakeAutoDns
 from tests.doubles.autodns.zones import record
+from tests.fake_clock import FakeClock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

@@ -21,7 +21,6 @@ import trio
 
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
-from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     INSTANCE_INFO,
@@ -32,6 +31,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
+from tests.fake_clock import FakeClock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

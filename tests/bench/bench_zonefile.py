@@ -21,8 +21,8 @@ import trio
 
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
-from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
+from tests.fake_clock import FakeClock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
-from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
 from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
+from tests.fake_clock import FakeClock
 
 
 class FileStoreHarness:

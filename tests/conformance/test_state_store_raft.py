@@ -13,10 +13,10 @@ from trio.testing import MockClock
 
 from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.errors import NoLeader
-from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
 from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
 from tests.election.raft.daemons import RaftCluster, RaftDaemon
+from tests.fake_clock import FakeClock
 
 NAME, PEER_NAME = "a", "b"
 

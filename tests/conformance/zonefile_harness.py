@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 
 from dnslb.model.dns.records import RRset, RRsetKey
-from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, WWW, ZONE
+from tests.fake_clock import FakeClock
 
 TEXT = f"""\
 ; the zone of the examples

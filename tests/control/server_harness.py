@@ -11,9 +11,9 @@ import trio
 
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
-from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, make_lb_view, make_status
+from tests.fake_clock import FakeClock
 
 STATUS = make_status(
     make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))

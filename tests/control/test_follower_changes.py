@@ -27,7 +27,6 @@ from dnslb.control.watch import (
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.election.cluster import ClusterView
-from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import ServerRequest
 from tests.control.handler_harness import LOCAL_PEER, read_body
 from tests.control.watch_streams import BASE_STATUS, EventReader
@@ -38,6 +37,7 @@ from tests.doubles.operations import (
     FakeOperations,
     make_change,
 )
+from tests.fake_clock import FakeClock
 
 Clock = trio.testing.MockClock
 FOLLOWER_VIEW = replace(SINGLETON_CLUSTER, role="follower", leader=("b", "b:1"))

@@ -19,7 +19,7 @@ from dnslb.errors import CommandRefused, InstanceStopping
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.net.clock import Clock, FakeClock
+from dnslb.net.clock import Clock
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
@@ -32,6 +32,7 @@ from tests.doubles.operations import (
     make_log_entry,
     make_status,
 )
+from tests.fake_clock import FakeClock
 
 
 def make_handlers(operations: FakeOperations) -> ControlHandlers:

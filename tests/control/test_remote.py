@@ -12,11 +12,11 @@ import trio
 from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
 from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
-from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.shared_port import SharedPort
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, make_lb_view, make_status
+from tests.fake_clock import FakeClock
 
 STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 WATCH_REQUEST = b"GET /v1/watch HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -27,7 +27,6 @@ from dnslb.control.watch import (
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Verdict
-from dnslb.net.clock import FakeClock
 from tests.control.watch_streams import (
     BASE_STATUS,
     ClientState,
@@ -46,6 +45,7 @@ from tests.doubles.operations import (
     make_log_entry,
     make_status,
 )
+from tests.fake_clock import FakeClock
 
 
 def expected_lbs(status: Status) -> dict[str, Any]:

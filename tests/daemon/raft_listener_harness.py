@@ -17,9 +17,10 @@ from dnslb.config.syntax.flag_types import Address
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.listeners.raft import RaftListener
-from dnslb.net.clock import FakeClock, wall_s
+from dnslb.net.clock import wall_s
 from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
+from tests.fake_clock import FakeClock
 
 STATUS_REQUEST = b"GET /v1/status HTTP/1.0\r\nHost: x\r\n\r\n"
 

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from dnslb.daemon.leader_watch import LeaderWatch
 from dnslb.decide.events_and_actions import LeaderChanged
 from dnslb.model.election.cluster import ClusterView, MemberView
-from dnslb.net.clock import FakeClock
+from tests.fake_clock import FakeClock
 
 
 def view_of(role, term, leader_silent_s=None) -> ClusterView:

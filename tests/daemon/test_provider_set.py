@@ -13,10 +13,10 @@ from trio.testing import MockClock
 from dnslb.config.load import load_config
 from dnslb.daemon.provider_set import ProviderSet
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
-from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify import dns_query
 from dnslb.verify.dns_query import NameServer, Question
+from tests.fake_clock import FakeClock
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.verify.responses import make_response
 

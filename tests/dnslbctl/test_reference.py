@@ -10,10 +10,10 @@ import pytest
 from dnslb.api import messages
 from dnslb.control.handlers import ControlHandlers
 from dnslb.model.operator_commands import COMMAND_KINDS
-from dnslb.net.clock import FakeClock
 from dnslbctl import cli
 from dnslbctl.usage.raft_usage import COMMANDS
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
+from tests.fake_clock import FakeClock
 
 REFERENCE_DIR = Path(__file__).resolve().parents[2] / "docs" / "reference"
 COMMANDS_PAGE = (REFERENCE_DIR / "dnslbctl.md").read_text()

@@ -14,7 +14,7 @@ from dnslb.election.singleton import NONCES_MAX, SingletonElector, SlotFile, Sta
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import LocalError
 from dnslb.model.election.lease import Lease, is_earlier_run
-from dnslb.net.clock import FakeClock
+from tests.fake_clock import FakeClock
 
 
 class PublishedLeases(list[Lease | None]):

@@ -14,8 +14,8 @@ from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import StateDirectoryMonitor
 from dnslb.errors import CommandRefused, LocalError, StoreError
 from dnslb.model.operator_commands import Pause, SetPause
-from dnslb.net.clock import FakeClock
 from tests.election.raft.daemons import RaftDaemon
+from tests.fake_clock import FakeClock
 
 
 class MonitoredStore:

@@ -20,9 +20,9 @@ from dnslb.model.state.stored_state import (
     Checkpoint,
     StoredState,
 )
-from dnslb.net.clock import FakeClock
 from tests.election.large_decision import mass_withdrawal
 from tests.election.sample_data import STATE_CHANGES
+from tests.fake_clock import FakeClock
 
 
 async def load_state(path: Path, clock: FakeClock) -> tuple[StoredState, float]:

@@ -29,7 +29,7 @@ from dnslb.errors import StoreError
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
-from dnslb.net.clock import FakeClock
+from tests.fake_clock import FakeClock
 
 STORED_STATE_DIR = Path(__file__).parent / "stored"
 RELEASES = ("release-0.1.0", "release-0.2.0")

@@ -9,9 +9,9 @@ import trio
 from dnslb.agent.agent import HealthAgent, UpstreamSession
 from dnslb.agent.upstream import UpstreamClient
 from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
-from dnslb.net.clock import FakeClock
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.prober import prober
+from tests.fake_clock import FakeClock
 from tests.generated.config_files import AGENT_PORT, member_address
 from tests.generated.expectations import AGENT_SYNC_INTERVAL_S
 from tests.generated.ground_truth import GroundTruth

@@ -27,12 +27,12 @@ import trio
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader
-from dnslb.net.clock import FakeClock
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
 from tests.election.kubernetes.memory_api import InMemoryApiServer
+from tests.fake_clock import FakeClock
 from tests.generated import config_files, io_doubles, receiver
 from tests.generated.agents import StandaloneAgentRunner
 from tests.generated.full_disk import FillableDisk

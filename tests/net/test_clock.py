@@ -14,13 +14,13 @@ from dnslb.model.current_time import Now
 from dnslb.net.clock import (
     Clock,
     CpuWaitMeter,
-    FakeClock,
     StallDetector,
     boot_s,
     mono_s,
     next_tick,
     wall_jump_s,
 )
+from tests.fake_clock import FakeClock
 from tests.patience import WAIT_TIMEOUT_S
 
 

@@ -14,10 +14,10 @@ from dnslb.errors import ConfigError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, ReplaySource
+from tests.fake_clock import FakeClock
 from tests.reasons import reason_texts
 
 WEB_MONITOR = Monitor("http", "192.0.2.1", 80)

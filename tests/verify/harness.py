@@ -8,7 +8,6 @@ import trio
 
 from dnslb.errors import NameServersUnknown
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, ServerLag, VerificationReport
-from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import (
     Answer,
@@ -20,6 +19,7 @@ from dnslb.verify.dns_query import (
 )
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder, ZoneServers
+from tests.fake_clock import FakeClock
 from tests.verify.responses import make_response
 
 ZONE = "example.org"

@@ -6,9 +6,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.caches import SPARE_ENTRIES_MAX
-from dnslb.net.clock import FakeClock
 from dnslb.verify.answer_history import FORGET_AFTER_S, AnswerHistory
 from dnslb.verify.dns_query import Question, Records
+from tests.fake_clock import FakeClock
 from tests.verify.harness import NO_RESPONSE, NS1, NS2
 
 QUESTION = Question("www.example.org", "A")

@@ -7,7 +7,6 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.dns.records import RRsetKey
-from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.delegation import (
     DELEGATED_ELSEWHERE,
@@ -17,6 +16,7 @@ from dnslb.verify.delegation import (
     DelegationChecker,
 )
 from dnslb.verify.dns_query import NameServer, Question
+from tests.fake_clock import FakeClock
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakePublishedRecords
 from tests.verify.harness import NEW_IPS, OLD, ZONE, key

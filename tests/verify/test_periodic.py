@@ -7,13 +7,13 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.dns.records import RRsetKey
-from dnslb.net.clock import FakeClock
 from dnslb.verify.periodic import (
     QUERY_INTERVAL_S_MIN,
     QUICK_SCAN_PERIOD_S,
     SCAN_PERIOD_S,
     PeriodicChecker,
 )
+from tests.fake_clock import FakeClock
 from tests.verify.expected_records import FakePublishedRecords
 from tests.verify.harness import NEW_IPS, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
 

@@ -31,7 +31,6 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Command, CommandReply, OperatorState, Pause
 from dnslb.model.views.status import ChangeView, Status
-from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     INSTANCE_INFO,
@@ -42,6 +41,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
+from tests.fake_clock import FakeClock
 from tests.patience import WAIT_TIMEOUT_S
 
 WWW_LB = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))

@@ -14,13 +14,13 @@ from typing import Any
 import dns.zone
 import pytest
 
-from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.provider import ZONE
 from tests.conformance.zone_services.call_faults import CallFaults
 from tests.conformance.zone_services.dns_zones import rrsets_of
 from tests.conformance.zonefile_harness import TEXT, ZoneFileHarness
 from tests.doubles.hosted.api import RRsets, to_relative_name
+from tests.fake_clock import FakeClock
 
 _SYSTEM_CALLS = ("open", "fchmod", "fsync", "rename")
 

@@ -13,7 +13,6 @@ from dnslb.control.metrics.exposition import CONTENT_TYPE
 from dnslb.control.metrics.families import BuildInfo, Counters
 from dnslb.control.metrics.server import HTTP_LIMITS, make_handler
 from dnslb.model.election.lease import Lease
-from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
@@ -25,6 +24,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
+from tests.fake_clock import FakeClock
 
 STATUS = make_status(make_lb_view("a.example.org", ep("tcp://192.0.2.1:80")))
 

@@ -15,13 +15,13 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.alerting.steering_watch import SteeringWatch
 from dnslb.model.steering import Pool, SteeredName
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, QueryFailure, Question, Records
 from dnslb.verify.periodic import DnsVerifier
 from dnslb.verify.propagation import PropagationWatcher
 from tests.doubles.operations import VERIFIED_ZONE, ep, make_lb_view, make_status
+from tests.fake_clock import FakeClock
 from tests.verify.harness import (
     NO_RESPONSE,
     NO_ROUTE,

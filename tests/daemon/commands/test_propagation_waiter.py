@@ -20,7 +20,6 @@ from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.steering import Pool, SteeredName, SteeredView
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
@@ -35,6 +34,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
+from tests.fake_clock import FakeClock
 from tests.verify.harness import (
     NO_RESPONSE,
     NO_ROUTE,

@@ -12,11 +12,11 @@ from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import CommandRefused, ConfigError
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.net.clock import FakeClock
 from tests.config.loading import ConfigLoader
 from tests.daemon.sample_data import lease
 from tests.election.kubernetes.elector_harness import AlertRecorder, FakeWorkers
 from tests.election.kubernetes.lease_steps import foreign_lease
+from tests.fake_clock import FakeClock
 
 K8S_FLAGS = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
 DRAIN_COMMAND = Command("drain", ("192.0.2.1",), "root", reason="x")

@@ -23,9 +23,9 @@ from dnslb.daemon.notify.receiver_queue import (
 )
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import StateChange, StoredState
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
+from tests.fake_clock import FakeClock
 
 CONFIG = NotifyConfig(command=("notify",))
 ALL_DOWN_KEY, NO_LEADER_KEY = ("all-down", "www"), ("raft-no-leader", "n1")

@@ -19,9 +19,9 @@ from dnslb.daemon.notify.heartbeat import (
     HeartbeatSender,
     SendHeartbeatFn,
 )
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
+from tests.fake_clock import FakeClock
 
 HOUR_S = 3600.0
 

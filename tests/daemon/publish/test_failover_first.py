@@ -15,7 +15,6 @@ from dnslb.daemon.publish.provider_name_mapping import with_name_mapping
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events_and_actions import Event, ReadZone, WriteEnded, ZoneRead
 from dnslb.model.dns.records import Change, Failure, Plan, RRset, RRsetKey, WriteOutcome
-from dnslb.net.clock import FakeClock
 from dnslb.net.system.subprocesses import CapturedOutput
 from dnslb.providers.common.call_order import (
     YIELD_S_MAX,
@@ -23,6 +22,7 @@ from dnslb.providers.common.call_order import (
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
 from tests.daemon.sample_data import lease
+from tests.fake_clock import FakeClock
 
 ZONE = "example.org"
 OTHER_ZONES = [f"zone{index:02}.example" for index in range(30)]

@@ -24,9 +24,9 @@ from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.net.clock import FakeClock
 from tests.daemon.sample_data import lease
 from tests.doubles.monitor_list import MemoryMonitorListStore
+from tests.fake_clock import FakeClock
 
 
 def monitor_list(*urls: str) -> MonitorList:

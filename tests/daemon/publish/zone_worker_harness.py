@@ -13,9 +13,9 @@ from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorke
 from dnslb.decide.events_and_actions import Event, WriteEnded
 from dnslb.model.dns.records import Failure, WriteReceipt
 from dnslb.model.operator_commands import Pause
-from dnslb.net.clock import FakeClock
 from tests.daemon.sample_data import ZONE, lease
 from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider
+from tests.fake_clock import FakeClock
 
 OTHER_ZONE_COUNT = 5
 

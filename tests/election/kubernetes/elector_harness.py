@@ -13,8 +13,9 @@ from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector,
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.errors import StoreError
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.net.clock import Clock, FakeClock
+from dnslb.net.clock import Clock
 from tests.election.kubernetes.memory_api import InMemoryApiClient, InMemoryApiServer
+from tests.fake_clock import FakeClock
 
 LEASE_TIMING = LeaseTiming(15, 10.0, 2.0)
 EPOCH = 1_767_225_600

@@ -10,10 +10,10 @@ import trio
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.views.status import Severity
-from dnslb.net.clock import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjectClient
 from tests.doubles.kubernetes_api.kinds import LEASES, RequestRefused
 from tests.doubles.kubernetes_api.objects import ObjectStore
+from tests.fake_clock import FakeClock
 
 NAME, NAMESPACE = "dnslb", "dns"
 

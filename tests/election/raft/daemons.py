@@ -27,8 +27,8 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import NO_FACTS, AlertFacts
 from dnslb.model.votes.health import Report
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
+from tests.fake_clock import FakeClock
 
 
 @dataclass(eq=False)

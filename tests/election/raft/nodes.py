@@ -16,9 +16,9 @@ from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
-from dnslb.net.clock import FakeClock
 from tests.election.raft.member_harness import RecordingStateMachine
 from tests.election.raft.memory_store import MemoryStore
+from tests.fake_clock import FakeClock
 
 
 @dataclass(eq=False)

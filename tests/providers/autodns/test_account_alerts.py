@@ -9,13 +9,13 @@ import trio
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
-from dnslb.net.clock import FakeClock
 from dnslb.providers.autodns.account_alerts import (
     CHECK_INTERVAL_S,
     CHECK_RETRY_S,
     FIRST_CHECK_DELAY_S,
 )
 from tests.doubles.autodns.server import PASSWORD
+from tests.fake_clock import FakeClock
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
 DAY_S = 86_400.0

@@ -12,7 +12,6 @@ from dnslb.errors import FenceLost, ProviderConflict, ProviderRefusal, ProviderT
 from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.records import PartlyWritten, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
-from dnslb.net.clock import FakeClock
 from dnslb.ports import Alerts
 from dnslb.providers.common import marker
 from dnslb.providers.common.call_budget import CallBudget, urgent_calls
@@ -38,6 +37,7 @@ from tests.conformance.provider import (
     write_rrsets,
 )
 from tests.doubles.memory_hosted_api import MemoryHostedApi
+from tests.fake_clock import FakeClock
 
 MARKER_NAME = f"_dnslb.{ZONE}"
 NEWER_TOKEN = TOKEN._replace(term=2)

@@ -15,7 +15,6 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.net.clock import FakeClock
 from dnslb.providers.octodns import provider, worker_pool
 from dnslb.providers.octodns.worker_pool import Worker
 from dnslb.providers.octodns.worker_protocol import (
@@ -27,6 +26,7 @@ from dnslb.providers.octodns.worker_protocol import (
     ReadZoneTask,
     Task,
 )
+from tests.fake_clock import FakeClock
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.octodns.harness import (
     FAILOVER_EDIT,

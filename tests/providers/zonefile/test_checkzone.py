@@ -13,13 +13,13 @@ import trio
 
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
-from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
 from dnslb.providers.zonefile.checkzone import ALERT_KIND, ALERTS_MAX, NewZoneFileChecker
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.reload_verification import QuerySerials
+from tests.fake_clock import FakeClock
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import needs_program, require_program
 from tests.providers.alert_recorder import AlertRecorder

@@ -25,7 +25,7 @@ from dnslb.errors import (
 )
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
-from dnslb.net.clock import Clock, FakeClock
+from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import (
     disk as disk_module,
     provider as provider_module,
@@ -34,6 +34,7 @@ from dnslb.providers.zonefile import (
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.serial_store import StaleSerialMonitor
 from dnslb.providers.zonefile.writer import FULL_CHECK_BYTES_MAX
+from tests.fake_clock import FakeClock
 from tests.programs import require_program
 from tests.providers.alert_recorder import AlertRecorder
 

@@ -15,13 +15,13 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.errors import SourceError
-from dnslb.net.clock import FakeClock
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.apis import EtcdV2Api, EtcdV3Api
 from dnslb.sources.etcd.client import NO_CREDENTIALS, Credentials, EtcdHttp, EtcdResponseTooLarge
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
 from dnslb.sources.etcd.source import OMITTED_KIND, EtcdMonitorListStore
+from tests.fake_clock import FakeClock
 from tests.sources.etcd.sample_data import OWN_MONITORS, REAUTHENTICATION_ERRORS, monitor_list
 from tests.sources.statuses import HTTP_MONITOR, READY_PATH_MONITOR
 

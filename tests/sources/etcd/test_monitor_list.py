@@ -6,9 +6,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.net.clock import FakeClock
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorListStore
+from tests.fake_clock import FakeClock
 from tests.sources.etcd.sample_data import OWN_MONITORS, monitor_list
 
 MONITORS_BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'

@@ -14,7 +14,6 @@ from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
-from dnslb.net.clock import FakeClock
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd.client import EtcdHttp
@@ -28,6 +27,7 @@ from dnslb.sources.etcd.source import (
     ReceivedValue,
 )
 from dnslb.sources.receiver.codec import WireMonitors
+from tests.fake_clock import FakeClock
 from tests.system.servers.etcd import report_json, report_json_from_list
 
 ADDRESS_A, ADDRESS_B = "192.0.2.1:80", "192.0.2.2:80"

@@ -12,7 +12,6 @@ from trio.testing import MockClock
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.net.clock import FakeClock
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S_MAX, Prober
@@ -21,6 +20,7 @@ from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_REPORT_VOTES_PER_S
 from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET, STALE_RESULT
+from tests.fake_clock import FakeClock
 from tests.leaks import ProcessSnapshot
 from tests.reasons import reason_texts
 from tests.sources.prober import endpoints

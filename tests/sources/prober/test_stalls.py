@@ -20,12 +20,12 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events_and_actions import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_THRESHOLD_S, Report
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.fake_clock import FakeClock
 
 NAME = "www.example.org"
 FAST_IP, SLOW_IP, REFUSING_IP, HUNG_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"

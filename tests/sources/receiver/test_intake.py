@@ -15,7 +15,6 @@ from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
-from dnslb.net.clock import FakeClock
 from dnslb.sources.receiver.codec import WireMonitors
 from dnslb.sources.receiver.receiver import (
     POSTS_BURST,
@@ -26,6 +25,7 @@ from dnslb.sources.receiver.receiver import (
     PostRateExceeded,
     RequestRateLimiter,
 )
+from tests.fake_clock import FakeClock
 
 TCP_MONITOR_A = Monitor("tcp", "10.0.0.1", 80)
 TCP_MONITOR_B = Monitor("tcp", "10.0.0.2", 80)

@@ -13,8 +13,8 @@ from dnslb.election.raft.peers.peer_clocks import ClockSkewDetector
 from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, StoreError
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandRecord
-from dnslb.net.clock import FakeClock
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
+from tests.fake_clock import FakeClock
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

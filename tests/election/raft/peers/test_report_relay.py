@@ -25,9 +25,9 @@ from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
-from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster
+from tests.fake_clock import FakeClock
 from tests.reasons import decode_reasons, reason_texts
 
 Clock = trio.testing.MockClock
