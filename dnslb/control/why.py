@@ -31,6 +31,7 @@ from dnslb.control.steered_names import names_using_pool
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import NameTable, describe_origin
 from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.source_scope import sources_for
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
@@ -100,7 +101,7 @@ def _instability_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
 def _declaration_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
     """Yield the declarations of a name that are refused, or that dnslb cannot confirm."""
     yield from status.get_refusals(plain_name(lb.name))
-    unreadable = status.unreadable_sources
+    unreadable = sources_for(lb.namespace, status.unreadable_sources)
     if not set(lb.sources) & {s for table in status.name_tables for s in table.sources}:
         return
     unconfirmed = [describe_origin(*origin) for origin in lb.declared_by if origin[1] in unreadable]

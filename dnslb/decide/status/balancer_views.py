@@ -145,6 +145,7 @@ class BalancerPresenter:
             declared_by=self._store.undeclared.source_gaps.existing(lb),
             namespace=lb.namespace,
             is_new=context.is_new_name,
+            has_path_passed=self._has_path_passed(lb, context),
             is_starting=context.is_new_name
             and self._store.new_names.grace_left_s(lb.name, now) > 0,
             down_count=sum([failure.endpoints for failure in failures]),
@@ -162,6 +163,13 @@ class BalancerPresenter:
         )
         self._collect_health_changes(health, result, votes)
         return view
+
+    def _has_path_passed(self, lb: LoadBalancer, context: EvaluationContext) -> bool:
+        if not lb.table or context.is_new_name:
+            return False
+        untested = self._store.decisions.metadata.changed_path_addrs(lb.name)
+        untested_paths = {e.monitor.path for e in lb.endpoints if e.address in untested}
+        return untested_paths <= {e.monitor.path for e in lb.endpoints if e.address not in untested}
 
     def _collect_health_changes(
         self, health: BalancerHealth, evaluation: EvaluationResult, votes: VoteTally

@@ -178,7 +178,7 @@ def _failure_report(view: LoadBalancerView, context: NameContext, status: Status
     if not failing:
         return None
     failing.sort(key=lambda endpoint: endpoint.endpoint.address not in context.withdrawn)
-    result, advice = describe_checks(failing, status, has_path_passed=not view.is_new)
+    result, advice = describe_checks(failing, status, has_path_passed=view.has_path_passed)
     failure = f"the health check fails for {result}"
     advice = f"{context.rival_note} {advice}"
     is_replaced = bool(view.published) and down_addresses.isdisjoint(view.published or ())

@@ -307,6 +307,8 @@ class LoadBalancerView:
     """See `LoadBalancer.namespace`."""
     is_new: bool = False
     """See `EvaluationContext.is_new_name`."""
+    has_path_passed: bool = False
+    """Whether a declared name has been in service since its team last changed a check's path."""
     is_starting: bool = False
     """Whether it is new, and was declared so recently that failed checks are normal."""
     down_addresses: tuple[DownAddress, ...] = ()

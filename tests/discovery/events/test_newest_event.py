@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.discovery.events.outbox import CONFIRMATION_INTERVAL_S, SETTLE_S, Outbox
 from dnslb.discovery.events.report import Report
-from tests.discovery.platform_sim import IP_A, IP_B, WEB, PlatformSim, make_object
+from tests.discovery.platform_sim import BAD_PATH, IP_A, IP_B, WEB, PlatformSim, make_object
 from tests.doubles.name_tables import make_name_table
 
 TABLE = make_name_table("k8s://*/ingresses?selector=dnslb", "k8s://*/ingresses?priority=1")
@@ -139,6 +139,14 @@ async def test_address_that_waits_for_flap_damping_is_not_called_failing():
         await platform.run(14)
     assert platform.sim.dns(WEB) == (IP_B,)
     assert platform.newest_event().text.startswith(f"the health check passes for {IP_A}, but not")
+
+
+async def test_advice_starts_with_the_path_if_that_has_never_passed():
+    platform = await published_platform()
+    platform.sources[0].objects = [make_object(IP_A, path=BAD_PATH)]
+    await platform.run(10)
+    assert "pods" not in platform.newest_event().text.partition("dnslb/path")[0]
+    assert "Set the annotation" in platform.newest_event().text
 
 
 def test_confirmations_of_a_new_leader_do_not_delay_a_warning():
