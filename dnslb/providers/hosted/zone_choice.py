@@ -47,6 +47,10 @@ class KeyedAsyncCache(Generic[T]):
     async def get(self, key: Hashable, age_s_max: float, load: Callable[[], Awaitable[T]]) -> T:
         return await self._caches_by_key.setdefault(key, AsyncCache(load)).get(age_s_max, load)
 
+    def drop_oldest(self) -> None:
+        """Keep only the newest keys; for a cache whose keys come and go."""
+        drop_oldest_unused(self._caches_by_key, ())
+
 
 @asynccontextmanager
 async def refresh_on_error(look_up: Callable[[float], Awaitable[object]]) -> AsyncIterator[None]:

@@ -173,6 +173,7 @@ class HostedZoneReader:
             read_result = await none_if_denied(self._read_rrsets(zone, only_name))
             return read_result and to_listing(read_result[0], read_result[2]).records
 
+        self._record_cache.drop_oldest()
         return await self._record_cache.get((zone.id, only_name), ZONE_MISS_AGE_S_MAX, load)
 
     async def records_for_zone_choice(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
