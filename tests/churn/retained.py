@@ -11,6 +11,7 @@ import sys
 import tempfile
 from collections import Counter, deque
 from collections.abc import Iterator
+from dataclasses import is_dataclass
 from pathlib import Path
 from types import ModuleType
 from unittest import mock
@@ -44,11 +45,15 @@ def count_retained() -> Counter[str]:
             continue
         label = module if is_module else type(owner).__name__
         counts[label] += 1
+        # The versions of an immutable value share their containers, and are counted above.
+        is_frozen = is_dataclass(owner) and owner.__dataclass_params__.frozen
+        combine = max if is_frozen else sum
         for name, value in _attributes(owner):
             if isinstance(value, deque) and value.maxlen and value.maxlen <= _DEQUE_LENGTH_MAX:
                 continue
             if isinstance(value, _CONTAINER_TYPES):
-                counts[f"{label}.{name}"] += _entry_count(value)
+                key = f"{label}.{name}"
+                counts[key] = combine((counts[key], _entry_count(value)))
             elif hasattr(type(value), "cache_info"):
                 counts[f"cache of {value.__name__}"] = value.cache_info().currsize
     return counts

@@ -28,8 +28,12 @@ EXEMPT_STRUCT_PREFIXES = (
     # These never leave the process and its workers.
     "dnslb.election.raft.consensus.lease.",
     "dnslb.providers.octodns.worker_protocol.",
+    # A summary in another format is rebuilt.
+    "dnslb.journal.health_timeline.HealthChange",
+    "dnslb.journal.summary.FileSummary",
     # These read a part of a format that another type describes.
     "dnslb.election.state_codec._Format",
+    "dnslb.election.state_codec._OwnedPart",
     "dnslb.journal.codec.input_codec._Digest",
     "dnslb.journal.failed_writes._Outcome",
 )
