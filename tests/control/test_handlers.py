@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
@@ -23,6 +22,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
+from tests.control.user_names import own_user_name
 from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
 from tests.doubles.operations import (
     INSTANCE_INFO,
@@ -213,7 +213,7 @@ async def test_command_is_attributed_to_calling_user() -> None:
         200,
         {"ok": True, "sentences": ["one", "two"]},
     )
-    username = pwd.getpwuid(os.getuid()).pw_name
+    username = own_user_name()
     assert operations.commands == [(Command("drain", ("192.0.2.1",), username, "r"), 3.0)]
 
 
@@ -287,7 +287,7 @@ async def test_raft_commands_are_delegated_to_cluster() -> None:
         409,
         "leader: this instance is a singleton and has no members",
     )
-    assert operations.cluster_commands[0].by == pwd.getpwuid(os.getuid()).pw_name
+    assert operations.cluster_commands[0].by == own_user_name()
 
 
 # -------------------------------------------------------------------------------------- events

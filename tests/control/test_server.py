@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 import socket
 from pathlib import Path
 
@@ -12,6 +11,7 @@ import pytest
 import trio
 
 from dnslb.net.http.server_connection import RejectionReason
+from tests.control.user_names import own_user_name
 from tests.control.server_harness import STATUS, raw_get_request, running_server
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
@@ -59,7 +59,7 @@ async def test_command_author_comes_from_socket_peer_credentials(tmp_path: Path)
     async with running_server(tmp_path / "s") as control:
         response = await control.request(raw_post_request("/v1/commands", b'{"kind":"sync"}'))
         assert response.endswith(b'{"ok":true,"sentences":["done"]}\n')
-        assert control.operations.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
+        assert control.operations.commands[0][0].by == own_user_name()
 
 
 async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import grp
 import os
 import socket
 import stat
@@ -204,12 +205,13 @@ async def test_unix_socket_is_private_from_creation(
 
 @pytest.mark.parametrize("uses_group_name", [True, False])
 async def test_group_option_grants_access_to_socket_and_directory(
-    tmp_path: Path, uses_group_name: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, uses_group_name: bool
 ) -> None:
-    import grp
-
     gid = os.getgid()
-    group: str | int = grp.getgrgid(gid).gr_name if uses_group_name else gid
+    # The user's own group may have no name, as with `docker run --user`.
+    groups = {"operators": grp.struct_group(("operators", "x", gid, []))}
+    monkeypatch.setattr(grp, "getgrnam", groups.__getitem__)
+    group: str | int = "operators" if uses_group_name else gid
     path = tmp_path / "dnslb" / "a.sock"
     listener = await open_unix_listener(path, group=group)
     assert (permission_bits(path.parent), permission_bits(path)) == (0o750, 0o660)
