@@ -44,13 +44,8 @@ async def check_apply(target: Target, plan: SteeringPlan) -> None:
             raise DnslbError(
                 f"the running daemon does not have the pool {pool.name}; run dnslbctl reload first"
             )
-        published = plan.published_by_pool[pool.name]
         # A standby counts too, unless the pool has its own drain of it.
-        possible = published.union(
-            endpoint["address"]
-            for endpoint in pool_status["endpoints"]
-            if not endpoint["override"] or endpoint["override"]["kind"] not in _WITHDRAWING_KINDS
-        )
+        possible = plan.published_by_pool[pool.name] | _undrained_addresses(pool_status)
         _check_drains(steered.name, overrides, pool_status, possible - served_values)
 
 
@@ -77,19 +72,32 @@ def _check_drains(
     pool: messages.Why,
     new_addresses: frozenset[str],
 ) -> None:
-    """Refuse an address whose drain covers ``name``, but has not followed it into the pool."""
+    """Refuse a pool that can give ``name`` a new address which is drained for that name."""
     for override in overrides:
-        if override["kind"] not in _WITHDRAWING_KINDS or plain_name(override["lb"] or "") != name:
+        # An override without a load balancer covers every name that gets the address or the site.
+        if override["kind"] not in _WITHDRAWING_KINDS or plain_name(override["lb"] or name) != name:
             continue
         addresses = {subject_address(override["subject"])}
         if site := site_in(override["subject"]):
             addresses = {e["address"] for e in pool["endpoints"] if e["site"] == site}
-        if conflicts := sorted(addresses & new_addresses):
-            raise DnslbError(
-                f"{conflicts[0]} is {_WITHDRAWING_KINDS[override['kind']]} for {name}, but the "
-                f"pool {pool['name']} can return it; run dnslbctl drain {conflicts[0]} --wait, or "
-                "clear the override"
-            )
+        if not (conflicts := addresses & new_addresses):
+            continue
+        address = min(conflicts)
+        remedy = f"run dnslbctl drain {address} --wait"
+        if address not in _undrained_addresses(pool):
+            remedy = f"see dnslbctl why {pool['name']} for why the pool still publishes it"
+        raise DnslbError(
+            f"{address} is {_WITHDRAWING_KINDS[override['kind']]} for {name}, but the pool "
+            f"{pool['name']} can return it; {remedy}, or clear the override"
+        )
+
+
+def _undrained_addresses(pool: messages.Why) -> set[str]:
+    return {
+        endpoint["address"]
+        for endpoint in pool["endpoints"]
+        if not endpoint["override"] or endpoint["override"]["kind"] not in _WITHDRAWING_KINDS
+    }
 
 
 async def _explain(target: Target, name: str) -> messages.Why | None:

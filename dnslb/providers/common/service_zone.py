@@ -26,6 +26,7 @@ from dnslb.providers.common.cname import (
     other_records_conflict,
 )
 from dnslb.providers.common.readiness_trial import block_names, find_blockers, trial_withdrawal
+from dnslb.providers.common.steering import UNDO_ADVICE
 
 VALUE_EXCERPT_MAX = 60
 _ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
@@ -146,10 +147,11 @@ class ZoneSnapshot:
             self._store_record(record, normalize_target(record.value))
         elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
             self.cnames[name] = record.value.removesuffix(".")
+            fix = "delete that record, or remove the name from dnslb"
             self.refused[name] = Blocker(
                 f"{name} has a record of type {rtype} at {self._service}, which cannot coexist "
                 "with dnslb's address records",
-                "delete that record, or remove the name from dnslb",
+                f"{UNDO_ADVICE}; otherwise {fix}" if rtype == "LUA" else fix,
             )
 
     def _block_names_below(self, zone_cut: str, reason: str, except_name: str = "") -> None:

@@ -9,6 +9,9 @@ from typing import NamedTuple, Protocol
 from dnslb.model.dns.records import RRset
 from dnslb.model.steering import SteeredName
 
+UNDO_ADVICE = "if dnslb steer wrote it, restore the [steer] table and run dnslb steer undo"
+"""For a load balancer whose name still has a steering record. Deleting that would leave a gap."""
+
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:

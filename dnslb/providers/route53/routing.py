@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from dnslb.model.dns.readiness import Blocker
+from dnslb.providers.common.steering import UNDO_ADVICE
 
 _ROUTING_FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",
@@ -28,8 +29,11 @@ def routing_blocker(name: str, rtype: str, fields: Collection[str]) -> Blocker |
     if not fields or rtype not in ("A", "AAAA", "CNAME"):
         return None
     features = (feature for field, feature in _ROUTING_FEATURES.items() if field in fields)
+    fix = "replace its record sets with a simple one, or remove the name from dnslb"
+    if "AliasTarget" in fields and "SetIdentifier" in fields:
+        fix = f"{UNDO_ADVICE}; otherwise {fix}"
     return Blocker(
         f"{name} {rtype} uses {next(features, ', '.join(sorted(fields)))}, and dnslb manages only "
         "Route 53 record sets with simple routing",
-        "replace its record sets with a simple one, or remove the name from dnslb",
+        fix,
     )

@@ -59,7 +59,7 @@ __all__ = ["harness", "start_named"]
 
 NEAREST_RECORD, VIEW_RECORDS = code_blocks(GUIDE_PATH, "dns")
 (VIEWS_CONFIG,) = code_blocks(GUIDE_PATH, "text")
-(WHY_SESSION,) = code_blocks(GUIDE_PATH, "console")
+WHY_SESSION, APPLY_SESSION = code_blocks(GUIDE_PATH, "console")
 PLAIN_LB = f'''[lb."{WWW}"]
 endpoints = ["http://{FRA_IP}/healthz", "http://{NEW_IP}/healthz"]
 '''
@@ -101,7 +101,11 @@ def test_canary_keeps_its_share_through_a_site_failure_and_can_be_shifted(
     assert "use --yes" in harness.steer("apply", exit_code=1)
     assert "nothing was changed" in harness.steer("apply", "--yes", "--dry-run")
     assert server.records(ZONE) == other_records
-    harness.steer("apply", "--yes")
+    output = harness.steer("apply", "--yes")
+    if name == WWW:
+        documented = re.sub(r"(?m)^(\$|Replace the records) .*\n", "", APPLY_SESSION)
+        output = re.sub(r"trial-\w+", "trial-5c1e09ab", output).replace(f":{server.port}", ":53")
+        assert output == documented
     assert {k: v for k, v in server.records(ZONE).items() if k != (name, "LUA")} == other_records
     harness.reload()
     harness.wait_state("verified")
@@ -179,6 +183,10 @@ def test_moving_from_plain_to_steered_and_back_gives_no_bad_answer(
         assert str(saved) in output
         assert harness.ctl("release", name).returncode == 0
         harness.wait(lambda: NEW_IP in answers and FRA_IP in answers)
+        # Someone who skips the undo must not be advised to delete the record.
+        harness.reload(POOLS, plain_lb)
+        harness.wait(lambda: "run dnslb steer undo" in json.dumps(harness.json("status")))
+        harness.reload(POOLS, canary)
         assert "has no failover until" in harness.steer("undo", name, "--yes")
         assert resolve(server.port, name) == f"{FRA_IP} {NEW_IP}"
         harness.reload(POOLS, plain_lb)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -83,7 +84,10 @@ def test_each_policy_replaces_the_previous_records_in_one_batch(
     harness.write(POOLS, latency.replace("default", "aws:us-middle-1"))
     assert "invalid ResourceRecordSetRegion" in harness.steer("apply", "--yes", exit_code=1)
     assert routes(aws, "Region") == [("fra", "eu-central-1"), ("iad", "us-east-1")]
-    harness.reload()
+    tables = harness.tables
+    harness.reload(tables, f'[lb."{WWW}"]\nendpoints = ["http://{FRA_IP}/healthz"]')
+    harness.wait(lambda: "run dnslb steer undo" in json.dumps(harness.json("status")))
+    harness.reload(tables)
     harness.wait(lambda: "verify-servers is off" in harness.ctl("why", "www").stdout)
     harness.steer("undo", WWW, "--yes")
     assert aws.rrsets()[WWW, "A"] == (60, [FRA_IP, IAD_IP])
