@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.cli import notify_command
 from dnslb.errors import DnslbError
+from tests.doubles.messaging_services import URL_BY_SERVICE, running_services
 
 CONFIG = """
 election = "singleton"
@@ -41,3 +42,27 @@ def test_alert_is_followed_by_its_resolution(tmp_path):
 def test_failed_delivery_is_an_error(tmp_path):
     with pytest.raises(DnslbError, match="exited with 3"):
         run_notify_test(tmp_path, "exit 3")
+
+
+@pytest.mark.slow
+def test_each_receivers_result_is_reported(tmp_path, monkeypatch, capsys):
+    urls = [URL_BY_SERVICE[service] for service in ("Slack", "Discord", "PagerDuty")]
+    config_file = tmp_path / "dnslb.toml"
+    text = CONFIG.format(directory=tmp_path).partition("command =")[0]
+    config_file.write_text(f"{text}to = {json.dumps(urls)}\n")
+    config_file.chmod(0o600)
+    with running_services(tmp_path) as services:
+        for name, value in services.environ.items():
+            monkeypatch.setenv(name, value)
+        services.faults["Slack"] = (404, "no_service", {})
+        with pytest.raises(DnslbError) as error:
+            notify_command.run(["test", "--config", str(config_file)])
+    assert (
+        str(error.value) == 'notify test: receiver 1 (Slack) returned HTTP 404 (body "no_service")'
+    )
+    assert capsys.readouterr().out.splitlines() == [
+        "receiver 2 (Discord) accepted a test alert and its resolution",
+        "receiver 3 (PagerDuty) accepted a test alert and its resolution",
+    ]
+    assert [text.split(":")[0] for text in services.texts("Discord")] == ["warning", "resolved"]
+    assert (len(services.posts["PagerDuty"]), services.open_incidents) == (3, set())

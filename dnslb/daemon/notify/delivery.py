@@ -48,6 +48,7 @@ RETRY_AFTER_S_MAX = 300.0
 ALERTS_SHOWN_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
 _HARMS_SHOWN_MAX = 3
+_PARTLY_SENT_MESSAGES_MAX = 1000
 _EXCERPT_BYTES_MAX = 200
 _MANUAL_PAGE_RE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
 """Matches a reference to the manual in an alert; the group is the page's path below docs/."""
@@ -147,6 +148,8 @@ class Sender:
         self._instance_id = instance_id
         url = None if receiver.position else config.webhook
         self._webhook_client = None if url is None else WebhookClient(url.reveal())
+        # By message id, the URL's targets that have accepted a message that others have not.
+        self._reached_targets: dict[str, tuple[str, ...]] = {}
 
     async def deliver(self, message: Notification, wall_s: float) -> DeliveryFailure | None:
         """Send a notification; return None on success, or a failure whose ``reason`` names the
@@ -177,8 +180,14 @@ class Sender:
     ) -> DeliveryFailure | None:
         """Send a message through Apprise. After a failure, reread the URL for the next attempt."""
         message = Message(*(payload[field] for field in Message._fields))
-        if (failure := await send_message(url.reveal().strip(), message)) is None:
+        message_id = payload["message_id"]
+        reached_targets = self._reached_targets.pop(message_id, ())
+        if (failure := await send_message(url.reveal().strip(), message, reached_targets)) is None:
             return None
+        if reached_targets := failure.reached_targets or reached_targets:
+            self._reached_targets[message_id] = reached_targets
+            if len(self._reached_targets) > _PARTLY_SENT_MESSAGES_MAX:
+                del self._reached_targets[next(iter(self._reached_targets))]
         url = await trio.to_thread.run_sync(url.reread)
         # Another service needs a reload, since it changes the receiver's name and its messages.
         if service_name(url.reveal().strip()) == self._receiver.service:

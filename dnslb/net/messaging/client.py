@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
+import msgspec
 import trio
 
 from dnslb.errors import LocalError
@@ -30,7 +31,7 @@ def validate_urls(urls: Sequence[str]) -> list[Failure | None]:
     try:
         result = subprocess.run(
             _WORKER_ARGV,
-            input=json.dumps([urls, None]).encode(),
+            input=json.dumps([urls, None, []]).encode(),
             capture_output=True,
             env=_environment(),
             timeout=WORKER_TIMEOUT_S,
@@ -43,13 +44,18 @@ def validate_urls(urls: Sequence[str]) -> list[Failure | None]:
     return _parse_reply(result)
 
 
-async def send_message(url: str, message: Message) -> Failure | None:
-    """Send a message, and return None if the service accepted it."""
+async def send_message(
+    url: str, message: Message, reached_targets: Sequence[str] = ()
+) -> Failure | None:
+    """Send a message, and return None if the service accepted it.
+
+    ``reached_targets`` is from the `Failure` of the previous attempt.
+    """
     try:
         with trio.move_on_after(WORKER_TIMEOUT_S):
             result = await trio.run_process(
                 _WORKER_ARGV,
-                stdin=json.dumps([[url], message]).encode(),
+                stdin=json.dumps([[url], message, reached_targets]).encode(),
                 capture_stdout=True,
                 capture_stderr=True,
                 env=_environment(),
@@ -77,4 +83,4 @@ def _parse_reply(result: subprocess.CompletedProcess[bytes]) -> list[Failure | N
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         detail = f": {last_line}" if last_line.startswith("ModuleNotFoundError") else ""
         raise WorkerError(f"Apprise exited with {result.returncode}{detail}")
-    return [fields and Failure(*fields) for fields in json.loads(result.stdout)]
+    return msgspec.json.decode(result.stdout, type=list[Failure | None])

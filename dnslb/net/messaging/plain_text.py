@@ -66,7 +66,8 @@ def render(text: str, plugin: Any) -> tuple[str, str]:
             lengths, length_max, key=lambda n: sent_length(text[:n] + _SHORTENED_NOTE)
         )
         text = text[:end] + _SHORTENED_NOTE
-    return title, escaped(text)
+    # In a mail's subject, "=?" would start an encoded word (RFC 2047).
+    return title.replace("=?", "=\N{ZERO WIDTH SPACE}?"), escaped(text)
 
 
 def truncate(text: str, bytes_max: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from importlib import import_module
 from typing import Any
 
@@ -25,6 +26,11 @@ REFUSED_PAGERS = frozenset(
 Review the new plugins for this list before allowing a newer Apprise in pyproject.toml.
 """
 _DISCORD_SUPPRESS_EMBEDS = 4
+_PAGERDUTY_KEY_LENGTH = 32
+_MAIL_PASSWORD_WITH_DELIMITER = re.compile(
+    r"(?i)mailtos?://[^:/?]+:(?!\d+[/?])([^@/?]*@[^/?]*@|[^@=]*[/?#][^@=]*@)"
+)
+"""Matches a password, but no port, that has a second @, or another delimiter before its @."""
 _ASSET = apprise.AppriseAsset(
     app_id="dnslb",
     app_desc="dnslb",
@@ -44,12 +50,20 @@ def load_plugin(url: str, **defaults: object) -> Any:
     """Return the plugin for a URL; ``defaults`` are for the settings that the URL omits."""
     if not url.isprintable():
         raise RefusedUrl("has an invalid URL (it contains a line break or control character)")
+    # Apprise would take the rest of the password for the host, and look it up.
+    if _MAIL_PASSWORD_WITH_DELIMITER.match(url):
+        raise RefusedUrl(
+            "has an invalid URL (in a password, percent-encode @ as %40, / as %2F, ? as %3F and "
+            "# as %23)"
+        )
     try:
         plugin = _instantiate(url, {"cto": RESPONSE_S_MAX, "rto": RESPONSE_S_MAX, **defaults})
     except RefusedUrl:
         raise
     except Exception as error:  # noqa: BLE001 - each plugin has its own parser
         raise RefusedUrl(f"has an invalid URL ({without_secrets(str(error), url)})") from None
+    if omission := _omission(plugin):
+        raise RefusedUrl(f"has an invalid URL ({omission})")
     is_text = plugin.resolve_format(apprise.NotifyFormat.TEXT) == apprise.NotifyFormat.TEXT
     # Load no link previews. With Markdown or a template, the message itself is an embed.
     if plugin_name(type(plugin)) == "discord" and is_text and not plugin.template:
@@ -60,6 +74,19 @@ def load_plugin(url: str, **defaults: object) -> Any:
 def plugin_name(plugin_class: type) -> str:
     """Return the name of a plugin's module or package below `apprise.plugins`."""
     return plugin_class.__module__.split(".")[2]
+
+
+def _omission(plugin: Any) -> str:
+    """Return what a URL lacks although Apprise accepts it, or else ""."""
+    name = plugin_name(type(plugin))
+    if name == "ntfy" and not plugin.topics:
+        return "it has no topic"
+    # Apprise would send to whoever has written to the bot within the last day.
+    if name == "telegram" and not plugin.targets:
+        return "it has no chat id; write tgram://BOT_TOKEN/CHAT_ID"
+    if name == "pagerduty" and len(plugin.integration_key) != _PAGERDUTY_KEY_LENGTH:
+        return f"it has no integration key of {_PAGERDUTY_KEY_LENGTH} characters"
+    return ""
 
 
 def _instantiate(url: str, defaults: dict[str, object]) -> Any:

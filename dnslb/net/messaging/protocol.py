@@ -1,7 +1,7 @@
 """Defines what dnslb and its Apprise worker exchange, as JSON arrays on standard input and output.
 
-The request is ``[URLS, MESSAGE]``, and the reply has a `Failure` or null for each URL. If the
-message is null, the URLs are only validated.
+The request is ``[URLS, MESSAGE, REACHED_TARGETS]``, and the reply has a `Failure` or null for each
+URL. If the message is null, the URLs are only validated.
 """
 
 from __future__ import annotations
@@ -28,3 +28,5 @@ class Failure(NamedTuple):
     """The reason, worded to follow the receiver's name in a sentence. It has no part of the URL."""
     retry_after: str = ""
     """The response's Retry-After header."""
+    reached_targets: tuple[str, ...] = ()
+    """Identifies those of the URL's targets that have accepted the message, for a retry to skip."""

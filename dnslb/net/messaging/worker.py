@@ -12,13 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
-from apprise import NotifyFormat, NotifyType
+from apprise import Apprise, NotifyFormat, NotifyType
 
 from dnslb.net.messaging.failures import Evidence, without_secrets
 from dnslb.net.messaging.plain_text import render, truncate
 from dnslb.net.messaging.plugins import RefusedUrl, load_plugin
 from dnslb.net.messaging.protocol import Failure, Message
 from dnslb.net.messaging.services import PAGERDUTY, known_service
+from dnslb.net.messaging.targets import ReachedTargets
 from dnslb.net.messaging.transport import configure_requests
 
 _TYPE_BY_SEVERITY = {
@@ -33,7 +34,7 @@ _DETAILS_BYTES_MAX = 64_000
 
 
 def main() -> None:
-    urls, fields = json.load(sys.stdin)
+    urls, fields, earlier_targets = json.load(sys.stdin)
     message = fields and Message(*fields)
     evidence = Evidence()
     logger = logging.getLogger("apprise")
@@ -46,7 +47,9 @@ def main() -> None:
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
     with redirect_stdout(sys.stderr):
-        failures = [_handle(url, message, evidence) for url in urls]
+        failures = [
+            _handle(url, message, ReachedTargets(earlier_targets), evidence) for url in urls
+        ]
     print(json.dumps(failures))
 
 
@@ -55,13 +58,17 @@ def _forbid_network(event: str, _arguments: tuple[object, ...]) -> None:
         raise PermissionError("validation must not use the network")
 
 
-def _handle(url: str, message: Message | None, evidence: Evidence) -> Failure | None:
+def _handle(
+    url: str, message: Message | None, reached: ReachedTargets, evidence: Evidence
+) -> Failure | None:
     evidence.clear()
     try:
         if message is None:
             return _validate(url, evidence)
-        send = _send_to_pagerduty if known_service(url) is PAGERDUTY else _send
-        return None if send(url, message) else evidence.failure(url)
+        is_pagerduty = known_service(url) is PAGERDUTY
+        if _send_to_pagerduty(url, message) if is_pagerduty else _send(url, message, reached):
+            return None
+        return evidence.failure(url)._replace(reached_targets=tuple(sorted(reached.digests)))
     except RefusedUrl as error:
         return Failure(str(error))
     except Exception as error:  # noqa: BLE001 - a plugin may raise anything
@@ -77,13 +84,15 @@ def _validate(url: str, evidence: Evidence) -> Failure | None:
     return None
 
 
-def _send(url: str, message: Message) -> bool:
+def _send(url: str, message: Message, reached: ReachedTargets) -> bool:
     plugin = load_plugin(url)
+    reached.watch(plugin)
     title, body = render(message.text, plugin)
     is_resolved = message.state == "resolved"
     notify_type = NotifyType.SUCCESS if is_resolved else _TYPE_BY_SEVERITY[message.severity]
+    # Unlike `Apprise.notify`, Telegram's own `notify` passes plain text on as HTML.
     return bool(
-        plugin.notify(
+        Apprise(plugin, asset=plugin.asset).notify(
             body=body, title=title, notify_type=notify_type, body_format=NotifyFormat.TEXT
         )
     )

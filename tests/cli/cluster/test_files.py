@@ -521,3 +521,24 @@ def test_join_looks_for_a_commands_own_file_where_it_installs_the_configuration(
     assert "the file /etc/dnslb/curl.conf, to send notifications" in capsys.readouterr().out
     run_cluster_command("join", "a.dnslb", "-dir", "bare")
     assert f"cannot read {workdir}/bare/curl.conf (no such" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_receivers_urls_reach_the_hosts(
+    workdir: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    urls = ["ntfy://s3cret", "tgram://1:s3cret/1", "pagerduty://" + "s3cret00" * 4]
+    monkeypatch.setenv("CHAT_URL", urls[1])
+    (workdir / "keys/pager").write_text(f"{urls[2]}\n")
+    (workdir / "dnslb.toml").write_text(
+        f'{COMMON_CONFIG}[notify]\nto = ["{urls[0]}", "env:CHAT_URL", '
+        '{ url = "file:keys/pager", severity = "critical" }, { command = "/bin/cat" }]\n'
+    )
+    new_cluster()
+    run_cluster_command("join", "b.dnslb", "-dir", "there")
+    output = "".join(capsys.readouterr())
+    assert "the program /bin/cat, to send notifications" in output
+    assert "s3cret" not in output
+    receivers = load_config(["-cfg", "there/dnslb.toml"], {}).notify.to
+    assert [receiver.url.reveal() for receiver in receivers[:3]] == urls
+    assert {receiver.url.file.parent for receiver in receivers[1:3]} == {workdir / "there/secrets"}

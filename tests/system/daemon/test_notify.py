@@ -76,3 +76,22 @@ def test_failover_is_notified_on_request_under_the_installations_name(tmp_path: 
         assert text == "failover of www.example.org A: withdrew 192.0.2.1 [eu]"
     finally:
         instance.close()
+
+
+def test_invalid_url_is_reported_and_stops_neither_startup_nor_failover(tmp_path: Path) -> None:
+    instance = DaemonHarness(tmp_path)
+    with instance.config.open("a") as file:
+        file.write('[notify]\nto = ["env:UNSET", "tgram://1:s3cretS3cret"]\n')
+    try:
+        instance.start()
+        instance.wait_octets("1", "2")
+        instance.endpoints[0].down()
+        instance.wait_octets("2")
+        reason = "receiver 2 (Telegram) has an invalid URL"
+        instance.wait(lambda: reason in json.dumps(instance.json("status")))
+        result = instance.ctl("reload")
+        assert result.returncode != 0
+        assert reason in result.stdout + result.stderr
+        assert "s3cret" not in f"{instance.log} {instance.json('status')} {result}"
+    finally:
+        instance.close()

@@ -1,0 +1,129 @@
+"""The real worker sends to strict doubles of the services, through a proxy with a login."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from dnslb.net.messaging import client
+from dnslb.net.messaging.client import send_message
+from dnslb.net.messaging.protocol import Failure
+from tests.doubles.messaging_services import TELEGRAM_CHAT_IDS, TOKEN, URL_BY_SERVICE
+from tests.doubles.pki import Authority
+from tests.net.messaging.messages import FIRST_LINE, PAGE, RESOLUTION, stripped_lines
+
+pytestmark = pytest.mark.slow
+
+SLACK_URL = URL_BY_SERVICE["Slack"]
+PAGERDUTY_URL = URL_BY_SERVICE["PagerDuty"]
+HUGE_TEXT = FIRST_LINE + f"\n  {'ü😀<.@' * 500}" * 80
+
+
+@pytest.mark.parametrize(
+    "service",
+    [pytest.param(s, marks=[pytest.mark.smoke] if s == "Telegram" else []) for s in URL_BY_SERVICE],
+)
+async def test_foreign_text_stays_text_and_nothing_is_loaded(services, service):
+    assert await send_message(URL_BY_SERVICE[service], PAGE) is None
+    (post,) = services.posts[service]
+    assert stripped_lines(post.text) == stripped_lines(PAGE.text)
+    assert post.markup == []
+    sent_text = f"{post.request.headers} {post.request.payload}".lower()
+    assert [word for word in ("apprise", "image", "icon", "avatar") if word in sent_text] == []
+
+
+@pytest.mark.parametrize("service", URL_BY_SERVICE)
+async def test_long_message_is_shortened_to_the_services_limit(services, service):
+    message = PAGE._replace(text=HUGE_TEXT, summary=HUGE_TEXT)
+    assert await send_message(URL_BY_SERVICE[service], message) is None
+    (post,) = services.posts[service]
+    assert post.text.startswith(FIRST_LINE)
+    assert service == "PagerDuty" or post.text.endswith("(shortened; see dnslbctl status)")
+    assert post.markup == []
+
+
+async def test_pagerduty_incident_opens_worsens_and_resolves(services):
+    stages = [PAGE._replace(severity="warning"), PAGE, PAGE, PAGE._replace(worsened=True)]
+    for message in stages:
+        assert await send_message(PAGERDUTY_URL, message) is None
+    # The shipped script uses the same keys, so a URL can replace it during an incident.
+    assert services.open_incidents == {"5f0c-warning", "5f0c-critical", "5f0c-critical-clients"}
+    events = [post.request.payload["payload"] for post in services.posts["PagerDuty"]]
+    assert [event["severity"] for event in events] == ["warning", *["critical"] * 3]
+    assert events[-1]["summary"] == f"client impact: {PAGE.summary}"
+    assert events[-1]["source"] == "fra-1"
+    assert await send_message(PAGERDUTY_URL, RESOLUTION._replace(worsened=True)) is None
+    assert services.open_incidents == set()
+    assert not any("authorization" in post.request.headers for post in services.posts["PagerDuty"])
+
+
+async def test_pagerduty_url_cannot_turn_a_resolution_into_a_page(services):
+    url = f"pagerduty://{TOKEN}@api-key?action=trigger&dedup=fixed"
+    for message in (PAGE, RESOLUTION):
+        assert await send_message(url, message) is None
+    assert services.posts["PagerDuty"][0].request.payload["dedup_key"] == "5f0c-critical"
+    assert services.open_incidents == set()
+
+
+async def test_retry_skips_the_chats_that_have_the_message(services):
+    url = f"tgram://123456789:{TOKEN}/{TELEGRAM_CHAT_IDS[0]}/999/{TELEGRAM_CHAT_IDS[1]}"
+    failure = await send_message(url, PAGE)
+    assert "chat not found" in failure.reason
+    assert await send_message(url, PAGE, failure.reached_targets) == failure
+    chat_ids = [post.request.payload["chat_id"] for post in services.posts["Telegram"]]
+    assert sorted(chat_ids) == sorted(TELEGRAM_CHAT_IDS)
+
+
+async def test_rejection_is_quoted_without_the_secret(services):
+    services.faults["Slack"] = (429, f"slow down, /services/{TOKEN}\nnow", {"Retry-After": "7"})
+    failure = await send_message(SLACK_URL, PAGE)
+    assert failure == Failure('returned HTTP 429 (body "slow down, *** now")', "7")
+
+
+async def test_redirect_is_not_followed(services):
+    services.faults["Slack"] = (307, "", {"Location": "https://ntfy.sh/"})
+    assert await send_message(SLACK_URL, PAGE) == Failure("returned HTTP 307")
+    assert services.tunnel_count == 1
+
+
+async def test_untrusted_certificate_is_refused(services, monkeypatch, tmp_path):
+    monkeypatch.setenv("SSL_CERT_FILE", str(Authority(tmp_path / "other").ca_file))
+    failure = await send_message(SLACK_URL, PAGE)
+    assert failure.reason.startswith("has an untrusted certificate (")
+    assert not services.posts
+
+
+async def test_wrong_proxy_password_is_reported_but_not_quoted(services, monkeypatch):
+    monkeypatch.setenv("HTTPS_PROXY", services.environ["HTTPS_PROXY"].replace("@", "typo@"))
+    failure = await send_message(SLACK_URL, PAGE)
+    assert failure.reason == (
+        "cannot be reached through the proxy "
+        "(Tunnel connection failed: 407 Proxy Authentication Required)"
+    )
+
+
+async def test_local_service_is_reached_without_the_proxy(services):
+    with socket.socket() as closed_socket:
+        closed_socket.bind(("127.0.0.1", 0))
+        url = f"ntfys://127.0.0.1:{closed_socket.getsockname()[1]}/{TOKEN}"
+        failure = await send_message(url, PAGE)
+    assert failure == Failure("cannot be reached (Connection refused)")
+    assert services.tunnel_count == 0
+
+
+async def test_worker_gets_the_url_only_on_standard_input(monkeypatch, tmp_path):
+    monkeypatch.setenv("SLACK_URL", SLACK_URL)
+    script = f'cd {tmp_path}; cat >input; {{ env; echo "$@"; }} >visible; kill -KILL $$'
+    monkeypatch.setattr(client, "_WORKER_ARGV", ("sh", "-c", script, "worker"))
+    failure = await send_message(SLACK_URL, PAGE)
+    assert failure == Failure("failed (Apprise was killed by signal 9)")
+    assert TOKEN in (tmp_path / "input").read_text()
+    assert TOKEN not in (tmp_path / "visible").read_text()
+
+
+async def test_worker_that_hangs_is_stopped(monkeypatch):
+    monkeypatch.setattr(client, "_WORKER_ARGV", ("sleep", "600"))
+    monkeypatch.setattr(client, "WORKER_TIMEOUT_S", 0.2)
+    failure = await send_message(SLACK_URL, PAGE)
+    assert failure == Failure("did not accept the message within 0.2 s")
