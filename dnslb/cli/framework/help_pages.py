@@ -20,7 +20,7 @@ RUN_PAGE = HelpPage(
 )
 INIT_PAGE = HelpPage(
     "init",
-    "NAME[:PORT][/PATH]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
+    "NAME[:PORT][/PATH]... [-o FILE] [--owner-id ID] [--notify URL] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
@@ -30,7 +30,7 @@ INIT_PAGE = HelpPage(
     "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
     "(see 'dnslb run --help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
-    (options.OUTPUT_FILE_FLAG, options.INIT_OWNER_ID_FLAG),
+    (options.OUTPUT_FILE_FLAG, options.INIT_OWNER_ID_FLAG, options.INIT_NOTIFY_FLAG),
     takes_daemon_flags=True,
     arg_kind="names",
 )
@@ -283,8 +283,8 @@ NOTIFY_TEST_PAGE = HelpPage(
     "notify test",
     "--config FILE",
     "send a test alert",
-    "Send a test alert and its resolution to the receiver in [notify], and call the heartbeat URL "
-    "if there is one. Exits with 0 if all of them were accepted.",
+    "Send a test alert and its resolution to each receiver in [notify], and call the heartbeat "
+    "URL if there is one. Prints each result, and exits with 0 if all of them were accepted.",
     ("dnslb notify test --config dnslb.toml",),
     (options.CONFIG,),
     takes_daemon_flags=True,

@@ -55,6 +55,9 @@ INIT_OWNER_ID_FLAG = _text_option(
     "ID",
     "owner id for the ownership marker (default: the one in the zone's marker, else the zone name)",
 )
+INIT_NOTIFY_FLAG = _repeatable_option(
+    "notify", "URL", "send alerts and failovers to this mail, chat or paging service"
+)
 CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
     "owner-id",
     NAME.with_placeholder("ID"),

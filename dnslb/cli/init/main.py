@@ -22,7 +22,7 @@ from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import INIT_PAGE
-from dnslb.cli.framework.options import INIT_OWNER_ID_FLAG, OUTPUT_FILE_FLAG
+from dnslb.cli.framework.options import INIT_NOTIFY_FLAG, INIT_OWNER_ID_FLAG, OUTPUT_FILE_FLAG
 from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
@@ -33,6 +33,7 @@ from dnslb.cli.init.debian_package import (
 )
 from dnslb.cli.init.findings import describe_findings, print_findings
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
+from dnslb.cli.init.notify_table import NotifyArgument, read_notify_arguments, receiver_entries
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
     is_interactive,
@@ -81,6 +82,7 @@ def run(argv: Sequence[str]) -> int:
         )
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
+    receivers = read_notify_arguments(arguments[INIT_NOTIFY_FLAG])
     surveys, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
         surveys = list(map(prompt_for_addresses, surveys))
@@ -90,9 +92,11 @@ def run(argv: Sequence[str]) -> int:
     if all(survey.records.cname and not survey.target for survey in surveys):
         raise DnslbError("; ".join(map(describe_findings, surveys)))
     surveys = run_async(partial(choose_service_checks, surveys))
-    text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, path)
+    text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, receivers, path)
     _require_complete_config(surveys)
     exit_code = _run_plan(text, path)
+    if receivers:
+        _print_to_stderr(f"To send a test alert: dnslb notify test --config {path or 'FILE'}")
     owned_survey = next((survey for survey in surveys if survey.owner_id), None)
     if owned_survey is None:
         _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
@@ -149,6 +153,7 @@ def _emit_config(
     surveys: Sequence[SurveyedName],
     owner_id: str | None,
     credentials: Mapping[str, str],
+    receivers: Sequence[NotifyArgument],
     path: Path | None,
 ) -> str:
     """Write the configuration to ``path`` or standard output, and return its text.
@@ -158,9 +163,10 @@ def _emit_config(
     for_service = path is not None and is_service_config(path)
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
     surveys, creds = with_credentials_file(surveys, credentials, directory, for_service=for_service)
-    text = render_config(surveys, owner_id)
-    if creds is not None:
-        save_credentials(creds)
+    entries, url_files = receiver_entries(receivers, directory, for_service=for_service)
+    text = render_config(surveys, owner_id, entries)
+    for secret_file in filter(None, (creds, *url_files)):
+        save_credentials(secret_file)
     if path is None:
         print(text, end="", flush=True)
         if not sys.stdout.isatty():  # Otherwise the comments have just shown the findings.

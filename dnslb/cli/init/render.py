@@ -18,12 +18,16 @@ from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR
 
 LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl
+_EXAMPLE_RECEIVER = "mailtos://USER:PASSWORD@example.org?smtp=mail.example.org&to=ops@example.org"
 
 
-def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) -> str:
+def render_config(
+    sites: Sequence[SurveyedName], owner_id: str | None = None, receivers: Sequence[str] = ()
+) -> str:
     """Return the TOML configuration for the surveyed DNS names in ``sites``.
 
-    ``owner_id`` is the owner id that the operator chose, if any.
+    ``owner_id`` is the owner id that the operator chose, if any. ``receivers`` are the entries of
+    ``to`` in ``[notify]``.
     """
     locations = [site.location for site in sites]
     location = locations[0]
@@ -47,7 +51,7 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
         command = f"pip install {pip_args} {location.service.requirement}"
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(locations)]
-    lines += ["", "[lb]"]
+    lines += ["", *_notify_lines(receivers), "", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
         lines += _comment(_ttl_note(ttl, location.service))
     names_by_finding = names_by_shared_finding(sites)
@@ -57,6 +61,16 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
     for site in sorted(sites, key=lambda site: bool(_lb_settings(site))):
         lines += _loadbalancer_lines(site, names_by_finding)
     return "\n".join([*lines, ""])
+
+
+def _notify_lines(receivers: Sequence[str]) -> list[str]:
+    """Return the table ``[notify]``, or without ``receivers`` an example of it in comments."""
+    lines = [
+        "[notify]  # for mail, chat and pagers, see docs/operations/alerting.md",
+        f"to = {toml_value(list(receivers) or [_EXAMPLE_RECEIVER])}",
+        "failovers = true  # also report each server that leaves DNS or returns to it",
+    ]
+    return lines if receivers else [f"# {line}" for line in lines]
 
 
 def _ttl_note(ttl: int, service: HostedDnsService | None) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import threading
@@ -292,3 +293,25 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
     )
     assert parse_config(result).get("bind-server") == remote_site.netns.address, result
     assert "nothing would change" in result.stderr
+
+
+def test_init_writes_the_notify_table_or_an_example_of_it(
+    sites: tuple[InitTestHost, InitTestHost],
+) -> None:
+    site, _ = sites
+    site.start_named("")
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
+    path = site.directory / "dnslb.toml"
+    url = "mailtos://dnslb:s3cret@example.org?to=a@example.org,b@example.org"
+    result = site.run_init("www.example.org", "--notify", url, "-o", str(path))
+    assert result.returncode == 0, result.stderr
+    assert "s3cret" not in result.stderr + path.read_text()
+    url_file = site.directory / "mail-url"
+    assert (url_file.read_text(), url_file.stat().st_mode & 0o777) == (f"{url}\n", 0o600)
+    config = tomllib.loads(path.read_text())
+    assert config["notify"] == {"to": [f"file:{url_file}"], "failovers": True}
+
+    text = site.run_init("www.example.org").stdout
+    assert "notify" not in tomllib.loads(text)
+    path.write_text(re.sub(r"(?m)^# (?=\[notify\]|to =|failovers =)", "", text))
+    assert "sent to receiver 1 (mail)" in site.run("check", str(path)).stdout
