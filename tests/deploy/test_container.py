@@ -382,6 +382,12 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
         "-c",
         clients_script,
     )
+    # Apprise's worker runs, and finds a service by loading all plugins.
+    check_script = (
+        "from dnslb.net.messaging.client import validate_urls\n"
+        "assert validate_urls(['ntfy://topic', 'gotify://localhost/token']) == [None, None]"
+    )
+    buildah("run", container, "--", "python3", "-c", check_script)
     buildah("run", container, "--", "test", "-x", "/usr/share/doc/dnslb/docs/deploy/exec/hosts")
     assert buildah("run", container, "--", "id", "-u") == "65532"
     assert not [name for name in ("gcc", "cc", "make") if (root / "usr/bin" / name).exists()]

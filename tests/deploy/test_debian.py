@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -23,9 +24,12 @@ from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
 from tests.deploy.manual import assert_manual_is_installed
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.messaging_services import URL_BY_SERVICE, running_services
 from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
+from tests.system.servers.mail_server import running_mail_server
 from tests.tidy import ROOT
 
 __all__ = ["start_named"]
@@ -33,6 +37,7 @@ __all__ = ["start_named"]
 GUIDE_PATH = ROOT / "docs/deploy/systemd/README.md"
 BY_HAND_GUIDE_PATH = "docs/deploy/systemd/by-hand.md"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
+CHATS = ("Slack", "Teams", "Telegram", "Discord", "ntfy")
 WEB_SERVERS_SCRIPT = f"""
 for address in {IP_A} {IP_B}; do
     ip address add $address dev lo
@@ -235,3 +240,54 @@ systemctl daemon-reload && systemctl start dnslb
         host.run(f"systemctl stop web-{IP_B}")
         wait_for(lambda: all(api.history[-1][www_name, "A"][1] == [IP_A] for api in apis))
         assert b"WebIdentityToken=identity-token" in sts.calls[0].body
+
+
+@pytest.mark.long
+@pytest.mark.timeout(700)  # as above, and an incident resolves two minutes after the start
+def test_outage_and_its_resolution_reach_seven_services_from_the_unit(
+    single_host: SingleHost, deb_file: Path, tmp_path: Path
+) -> None:
+    """Mail goes to a real Postfix, and the rest through a proxy. The eighth receiver is broken."""
+    host = single_host.host
+    single_host.install(deb_file)
+    with ExitStack() as stack:
+        with NetNamespace(pid=int(host.pid)).inside():
+            services = stack.enter_context(running_services(tmp_path))
+            mail_server = stack.enter_context(running_mail_server(services.authority))
+        (host.root_dir / "etc/ca.pem").write_bytes(services.authority.ca_file.read_bytes())
+        variables = f"SSL_CERT_FILE=/etc/ca.pem HTTPS_PROXY={services.environ['HTTPS_PROXY']}"
+        urls = [mail_server.url(), *URL_BY_SERVICE.values(), "ntfy://127.0.0.1:9/unreachable"]
+        server = f"127.0.0.1:{single_host.dns_setup.named.port}"
+        host.run(f"""
+mkdir /etc/systemd/system/dnslb.service.d
+printf '[Service]\\nEnvironment={variables}\\n' >/etc/systemd/system/dnslb.service.d/proxy.conf
+dnslb init www.{ZONE} -o /etc/dnslb/dnslb.toml {shlex.join(f"--notify={url}" for url in urls)} \\
+    --provider bind --bind-server {server} --bind-key-file /etc/bind/dnslb.key
+systemctl daemon-reload && systemctl enable --now dnslb
+""")
+
+        def wait_for_chats(start: str) -> None:
+            for has_time_left in poll_attempts(3 * WAIT_TIMEOUT_S):
+                if all(any(t.startswith(start) for t in services.texts(chat)) for chat in CHATS):
+                    return
+                assert has_time_left, host.run("journalctl -u dnslb")
+
+        wait_for(lambda: "2 of 2 up" in host.run("dnslbctl status"))
+        host.run(f"systemctl stop web-{IP_B}")
+        wait_for_chats("failover of")
+        assert services.texts("PagerDuty") == []
+        host.run(f"systemctl stop web-{IP_A}")
+        wait_for_chats("critical: outage")
+        wait_for(lambda: any(key.endswith("critical") for key in set(services.open_incidents)))
+        host.run(f"systemd-run /usr/bin/python3 -m http.server 80 --bind {IP_A}")
+        wait_for_chats("resolved: outage")
+        wait_for(lambda: not any("critical" in key for key in set(services.open_incidents)))
+
+        starts = ("failover of", "critical: outage", "warning: notification", "resolved: outage")
+        subjects = [mail["Subject"] for mail in mail_server.wait_for_mail("ops", len(starts))]
+        for texts in (subjects, *map(services.texts, CHATS)):
+            assert [sum(text.startswith(s) for text in texts) for s in starts] == [1] * 4, texts
+        assert "kind: outage" in "".join(services.texts("Slack"))
+        output = host.run("journalctl -u dnslb; dnslbctl events; dnslbctl --json status || true")
+        assert "receiver 8 (ntfy) cannot be reached (Connection refused)" in output
+        assert "s3cret" not in output

@@ -34,7 +34,7 @@ AWS_SERVICES = ("route53", "signin", "sso", "sso-oidc", "sts")
 
 dnslb needs no other API description.
 """
-KUBERNETES_ONLY_PACKAGES = ("kubernetes", "urllib3")
+KUBERNETES_ONLY_PACKAGES = ("kubernetes",)
 _PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
