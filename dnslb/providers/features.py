@@ -16,7 +16,6 @@ from dnslb.ports import Alerts, ConditionalWriteProbe, Fence, ZoneChangeListener
 
 if TYPE_CHECKING:
     from dnslb.net.dns.wire import TsigSigner
-    from dnslb.providers.common.steering import SteeringZone
 
 
 @runtime_checkable
@@ -132,14 +131,6 @@ class NeedsLoadBalancers(Protocol):
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
         """Replace the known load balancers; called whenever they change."""
-
-
-@runtime_checkable
-class Steering(Protocol):
-    """Has records that choose among pools by weight or location."""
-
-    def steering_zone(self, zone: str) -> SteeringZone:
-        """Return the object that reads and writes them in ``zone``."""
 
 
 @runtime_checkable

@@ -15,8 +15,13 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.steering import SteeredName
-from dnslb.providers import features
-from dnslb.providers.common.steering import BuiltRecords, NameRecord, SteeringRequest, SteeringZone
+from dnslb.providers.common.steering import (
+    BuiltRecords,
+    NameRecord,
+    SteeringRequest,
+    SteeringZone,
+    SupportsSteering,
+)
 
 
 class Target(NamedTuple):
@@ -93,7 +98,7 @@ class SteeringPlan:
 
 
 def open_zone(bundle: ProviderBundle, zone: str) -> SteeringZone:
-    assert isinstance(bundle.raw_provider, features.Steering), "the configuration has checked this"
+    assert isinstance(bundle.raw_provider, SupportsSteering), "the configuration has checked this"
     return bundle.raw_provider.steering_zone(zone)
 
 

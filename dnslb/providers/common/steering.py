@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from dnslb.model.dns.records import RRset
 from dnslb.model.steering import SteeredName
@@ -70,3 +70,11 @@ class SteeringZone(Protocol):
 
     async def replace(self, old: Sequence[NameRecord], new: Sequence[NameRecord]) -> None:
         """Replace ``old``, which are all records of their names, in one atomic change."""
+
+
+@runtime_checkable
+class SupportsSteering(Protocol):
+    """A provider with records that choose among pools by weight or location."""
+
+    def steering_zone(self, zone: str) -> SteeringZone:
+        """Return the object that reads and writes them in ``zone``."""

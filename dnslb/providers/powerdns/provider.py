@@ -20,6 +20,7 @@ from dnslb.providers.common import http_api
 from dnslb.providers.common.generic_provider import ServiceProvider
 from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+from dnslb.providers.common.steering import SupportsSteering
 from dnslb.providers.powerdns.api import (
     CONNECT_ADVICE,
     CONNECTION_CLOSED_ADVICE,
@@ -204,7 +205,7 @@ def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str,
 
 
 class PowerDnsProvider(
-    ServiceProvider, features.NameServers, features.UsesZoneTransfers, features.Steering
+    ServiceProvider, features.NameServers, features.UsesZoneTransfers, SupportsSteering
 ):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 

@@ -29,6 +29,7 @@ from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
+from dnslb.providers.common.steering import SupportsSteering
 from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import OPTIONAL_CHECK_S_MAX, CandidateZone, refresh_on_error
@@ -207,7 +208,7 @@ class Route53Provider(
     features.ReportsCaveats,
     features.NameServers,
     features.NeedsLoadBalancers,
-    features.Steering,
+    SupportsSteering,
 ):
     """The DNS provider for Amazon Route 53."""
 

@@ -54,10 +54,10 @@ def wait_for_refusal(harness: DaemonHarness, text: str) -> None:
 
 def test_name_passes_to_another_namespace_only_after_its_release(harness, bind_setup) -> None:
     declare(harness, "copy")
-    wait_for_refusal(harness, "namespace production for ten minutes")
+    wait_for_refusal(harness, "reserved for the namespace production until")
     assert harness.stop() == 0
     harness.start()
-    wait_for_refusal(harness, "namespace production for ten minutes")
+    wait_for_refusal(harness, "reserved for the namespace production until")
     assert bind_setup.values(WEB) == {"192.0.2.1"}
     assert harness.ctl("release", WEB, "--delete").returncode == 0
     harness.wait(lambda: bind_setup.values(WEB) == {"192.0.2.2"})
