@@ -1,7 +1,7 @@
 """The catalogue of alerts: every kind that dnslb raises, declared once.
 
-To add an alert, add its entry below the kinds that can cause it, and raise it. Add it to a family
-in ``tests/api/alert_runbook.toml``, and regenerate the reference page with
+To add an alert, add its entry below the kinds that can cause it, and raise it. Add its runbook
+to ``tests/api/alert_runbook.toml``, and regenerate the reference page with
 ``python -m tests.api.test_alert_kinds``.
 """
 
@@ -36,38 +36,43 @@ class Kind(StrEnum):
     # ---------------------------------------------------------------------------------- the cluster
     RAFT_NO_LEADER = Entry("raft-no-leader", "no leader", CRITICAL, "all",
         "This member finds no leader, usually because it cannot reach a majority of the voters.",
-        "Start the missing members; see [no leader](../operations/troubleshooting.md#no-leader).",
+        "Start the missing members, or fix the network between them.",
         stops_failover=True, steps="restart-member")
     RAFT_SILENT = Entry("raft-silent", "member unreachable", WARNING, "host",
         "The leader has not heard from a member for 10 s.",
-        "Start the member or [fix its network](../operations/security.md#ports).",
+        "Start the member, or [open its Raft port](../operations/security.md#ports).",
         causes=(RAFT_NO_LEADER,), topic="member", steps="restart-member", is_shared=True)
     RAFT_REFUSED = Entry("raft-refused", "connection failed", WARNING + INFO, "host",
         "A connection to another member fails or is rejected.",
-        "Fix the quoted cause.",
+        "Fix the cause that the alert quotes.",
         causes=(RAFT_SILENT, RAFT_NO_LEADER), topic="member", steps="restart-member")
     RAFT_NO_RESERVE = Entry("raft-no-reserve", "no failure tolerance", WARNING, "all",
         "The cluster loses its quorum if one more voter fails.",
         "Restore the missing voter or connection before you restart any member.",
         causes=(RAFT_SILENT,), steps="restart-member", is_shared=True)
     RAFT_SLOW = Entry("raft-slow", "unstable leadership", CRITICAL, "all",
-        "Members respond too slowly to keep a leader.",
-        'Check disk, network and CPU load; between sites, set `raft-profile = "wan"`.',
+        "The leader keeps losing its lease, or elections keep recurring, because the members "
+        "respond to each other too slowly.",
+        "Check the members' disks, network and CPU load.",
         stops_failover=True)
     RAFT_WAITING = Entry("raft-waiting", "cluster setup incomplete", ANY, "host",
-        "A member is not part of a cluster yet, or the first members have not all joined.",
-        "Start the other members, or run the `add-voter` command in the alert.", notice="full")
+        "A member has not been added to a cluster yet, or a new cluster is still waiting for some "
+        "of its first members.",
+        "Start the other members, or run the `add-voter` command in the alert.",
+        notice="full")
     RAFT_REMOVED = Entry("raft-removed", "member removed", WARNING, "host",
-        "This member was removed from its cluster.", "Stop it, or add it again.")
+        "This member was removed from its cluster.",
+        "To retire it, stop it and move its state directory away.")
     RAFT_ADDRESS = Entry("raft-address", "member address mismatch", WARNING, "host",
         "A member's `raft-address` differs from the address that the cluster has for it.",
-        "Record the new address with the command in the alert.")
+        "If the member has moved, run the command in the alert to record its new address.")
     RAFT_COPY = Entry("raft-copy", "cloned member", CRITICAL + WARNING, "host",
-        "A process runs on an outdated copy of a member's state directory.",
-        "Stop the copy. Do not remove the member.")
+        "A process is running on an outdated copy of a member's state directory, such as a cloned "
+        "machine or a restored backup.",
+        "Stop the copy. **Do not run `remove-server`**, which would remove the real member.")
     RAFT_CLOCK = Entry("raft-clock", "member clocks differ", WARNING, "host",
-        "The clocks of two members differ by more than 10 s, so timed overrides can expire "
-        "early or late.",
+        "The clocks of two members differ by more than 10 s. After a leader change, a drain or "
+        "pause can therefore expire early or late.",
         "Synchronize the members' clocks with NTP.")
     CONFIG_DIFFERS = Entry("config-differs", "configuration mismatch", WARNING, "host",
         "Members have different load balancers, agents or limits.",
@@ -75,147 +80,183 @@ class Kind(StrEnum):
     DRY_RUN_VOTER = Entry("dry-run-voter", "Raft voter in a dry run", WARNING, "host",
         "A voter runs with `--dry-run`, and does not vote.", "Restart it without `--dry-run`.")
     PROVIDER_UNREACHABLE = Entry("provider-unreachable", "provider unreachable", WARNING, "host",
-        "A member could not reach the provider, and [handed "
-        "over](../guides/high-availability.md#the-leader-cannot-reach-a-provider).",
+        "A member could not reach the provider while it was the leader, and [handed the "
+        "leadership to another "
+        "member](../guides/high-availability.md#the-leader-cannot-reach-a-provider).",
         "Check that member's route, firewall and credentials.")
     MEMBER_UNREADY = Entry("member-unready", "member not ready to lead", WARNING, "host",
-        "As the leader, a member could not notify or update DNS: it lacks a script or `[notify]`, "
-        "or write access to a zone.",
+        "If this member became the leader, it could not send notifications or update DNS. It "
+        "lacks a script, the `[notify]` table, or write access to a zone.",
         "Fix the cause on that member, and reload it.")
     CERTIFICATE_ENDS = Entry("certificate-ends", "certificate expiry", CRITICAL + WARNING, "host",
         "A member's own certificate expires soon, has expired, or is not valid yet.",
-        "Renew it with `dnslb cluster renew ID`.", steps="renew-certificate")
+        "Run `dnslb cluster renew ID` in the directory where you created the cluster.",
+        steps="renew-certificate")
     CERTIFICATE_NOT_IN_FORCE = Entry("certificate-not-in-force",
         "certificate not in use", WARNING, "host",
         "New certificate files cannot be loaded, so the previous certificate is still in use.",
         "Fix the files before the next restart.")
     RESIGNED = Entry("resigned", "fenced out", CRITICAL, "all",
-        "This instance found a newer ownership marker, and has stopped writing.",
-        "[Stop one of the two "
-        "writers](../operations/disaster-recovery.md#an-instance-is-fenced-out).",
+        "This instance found a newer [ownership "
+        "marker](../concepts.md#ownership-marker-and-fencing) with its own `owner-id`, and has "
+        "stopped writing. Usually a second instance is running, for example on a cloned machine.",
+        "Find the other instance, and [stop one of the two "
+        "permanently](../operations/disaster-recovery.md#an-instance-is-fenced-out).",
         stops_failover=True)
     KUBERNETES = Entry("kubernetes", "Lease inaccessible", CRITICAL, "all",
         "This replica cannot read or write the Lease.",
-        "Check the API server and [the Role](../install/kubernetes.md#use-a-lease).",
+        "Check the API server, and the "
+        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
         stops_failover=True)
     KUBERNETES_WATCH = Entry("kubernetes-watch", "Lease watch failed", WARNING, "other",
-        "This replica polls the Lease, and so takes over more slowly.",
-        "Allow `watch` on the Lease.")
+        "This replica cannot watch the Lease and polls it instead, so it would take over more "
+        "slowly.",
+        "Allow `watch` on the Lease in dnslb's Role.")
     KUBERNETES_STATE = Entry("kubernetes-state", "state ConfigMap problem",
         CRITICAL + WARNING, "other",
-        "The ConfigMap with the state cannot be read, watched or written.",
-        "Also check quotas.",
+        "dnslb cannot read, watch or write the ConfigMap that stores its state.",
+        "Check the API server, the namespace's quotas, and the "
+        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
         stops_failover=True)
     KUBERNETES_STATE_LOST = Entry("kubernetes-state-lost", "stored state lost", WARNING, "other",
-        "The ConfigMap was missing or empty at a takeover, so earlier overrides are lost.",
+        "The ConfigMap was missing or empty when a new leader took over, so the earlier drains, "
+        "forces and pauses are lost.",
         "Apply the missing drains and pauses again.")
     LEASE_STATE = Entry("lease-state", "leader cannot update DNS", CRITICAL, "all",
-        "This replica has the Lease, but cannot claim the state ConfigMap.",
-        "Check the ConfigMap.",
+        "This replica holds the Lease, but cannot claim the ConfigMap that stores dnslb's state, "
+        "so it does not update DNS.",
+        "Check the ConfigMap, and the "
+        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
         stops_failover=True)
     LEASE_STUCK = Entry("lease-stuck", "Lease stuck", CRITICAL, "all",
-        "No replica can acquire the Lease.", "Delete the Lease; dnslb creates it again.",
+        "No replica can acquire the Lease.",
+        "Run `kubectl -n NAMESPACE delete lease LEASE`; dnslb creates it again.",
         stops_failover=True)
     DECIDES_ALONE = Entry("decides-alone", "health reports not shared", INFO, "host",
-        "With a Lease, only the leader's own checks count.",
+        "With a Lease, only the leader's own checks count, so a network fault at the leader can "
+        "withdraw healthy servers.",
         "Add [standalone agents](../install/kubernetes.md#use-a-lease) if you want a majority "
         "vote.")
 
     # ---------------------------------------------------------------------- configuration and state
     CRASH_LOOP = Entry("crash-loop", "crash loop", CRITICAL, "host",
-        "An instance has restarted after a crash or a kill three times in ten minutes. It is "
-        "notified at once, and resolves after ten minutes of uptime.",
-        "Find out why it exits, for example at a memory limit.",
+        "An instance has restarted after a crash or a kill three times in ten minutes. The alert "
+        "resolves after ten minutes of uptime.",
+        "Fix the cause of the exits, such as a memory limit that is too low.",
         stops_failover=True, skips_hold_down=True)
     STATE_STORE = Entry("state-store", "cannot save state", CRITICAL, "all",
-        "dnslb cannot store its decisions, so it does not update DNS.",
-        "Free disk space, or repair the disk.", stops_failover=True)
+        "dnslb stores each decision before it acts on it. It cannot do that now, so it does not "
+        "update DNS.",
+        "Free disk space, or repair the disk.",
+        stops_failover=True)
     STATE_DIRECTORY = Entry("state-directory", "state directory problem", CRITICAL, "all",
-        "The state directory was removed or replaced and cannot be rewritten, or it has no space "
-        "for a failover.",
-        "**Do not restart dnslb.** Free disk space, or [restore the "
+        "The state directory has no space for a failover, or it was removed or replaced and dnslb "
+        "cannot rewrite it.",
+        "**Do not restart dnslb**, because its memory may hold the only copy of the state. Free "
+        "disk space, or [restore the "
         "directory](../operations/disaster-recovery.md#the-state-directory-is-lost).",
         stops_failover=True)
     JOURNAL = Entry("journal", "journal not writable", WARNING, "other",
         "The journal cannot be written, so the history has a gap.",
         "Free disk space, or fix the permissions.")
     CONFIG_REFUSED = Entry("config-refused", "reload rejected", WARNING, "other",
-        "The new configuration is invalid; the previous one is still active.",
-        "Fix it and reload, before the next restart.", event="config-refused")
+        "A reload failed because the new configuration is invalid. The previous one is still "
+        "active.",
+        "Fix the file and run `dnslbctl reload`. **Do not restart dnslb first**, because it may "
+        "not start with this file.",
+        event="config-refused")
     CONFIG_RESTART = Entry("config-restart", "restart required", INFO, "other",
-        "A changed setting takes effect only after a restart.", "Restart dnslb.")
+        "A changed setting takes effect only after a restart.",
+        "Restart dnslb; in a cluster, one member at a time.")
     FROZEN = Entry("frozen", "name not updated", CRITICAL + WARNING, "name",
-        "A name's configuration is invalid, or its evaluation failed.",
-        "Fix the configuration and reload; otherwise report a bug.",
+        "dnslb has stopped updating one name, because its configuration is invalid or dnslb "
+        "failed to evaluate it. Other names are not affected.",
+        "Fix the configuration, and run `dnslbctl reload`. If the configuration is valid, report "
+        "a bug.",
         stops_failover=True, topic="health", event="frozen")
     LOOPBACK_PUBLISHED = Entry("loopback-published", "loopback address configured", WARNING, "name",
-        "dnslb publishes an address that clients cannot reach.",
+        "dnslb publishes a loopback address, which clients cannot use.",
         "Give the endpoint a public `address`.",
         may_affect_clients=True)
     CIRCULAR_CHECK = Entry("circular-check", "circular health check", WARNING, "name",
         "A check connects to a name whose records dnslb itself changes.",
-        "Check the server's own address instead.")
+        "Point the check at the server's own address instead.")
     LONG_TTL = Entry("long-ttl", "long TTL", INFO, "name",
         "Clients may use a failed address for [as long as the TTL](../failover-time.md).",
         "Set a shorter `ttl`.")
     LEADER_LACKS_NAME = Entry("leader-lacks-name", "name missing on the leader", CRITICAL, "other",
-        "The leader's configuration lacks a name or a `[discover]` table of the [active "
-        "one](../guides/high-availability.md#change-the-configuration).",
+        "A name or a `[discover]` table is in the cluster's [active "
+        "configuration](../guides/high-availability.md#change-the-configuration), but not in the "
+        "leader's file. The leader therefore does not update it.",
         "Give all voters the same configuration, and reload them.",
         stops_failover=True, steps="compare-configuration")
     RELEASED = Entry("released", "no longer configured or declared",
         CRITICAL + WARNING + INFO, "name",
-        "A name is no longer configured or declared; its records stay in DNS without failover. It "
-        "is a notice if `delete-after` will delete them. It is critical if they are all down "
-        "while the name [waits to move](../guides/discovered-names.md#move-a-host) to another "
-        "namespace.",
-        "Restore the name, or run `dnslbctl release NAME`, with `--delete` to remove the records.",
+        "A name is no longer configured or declared, but its records are still in DNS. This is "
+        "normally a warning, or a notice if `delete-after` will delete the records. It is "
+        "critical if the name is [moving to another "
+        "namespace](../guides/discovered-names.md#move-a-host) and all of its published addresses "
+        "are down.",
+        "If the name was removed by mistake, restore it. Otherwise run `dnslbctl release NAME`, "
+        "which keeps the records and lets a waiting namespace take the name.",
         stops_failover=True, command="release")
     ENDPOINTS_FROM = Entry("endpoints-from", "discovery problem", WARNING + INFO, "other",
-        "A [discovery source](../guides/discovery.md) is unusable, so its previous endpoints "
-        "remain, or dnslb ignores a part of it.",
-        "Fix the source.")
+        "dnslb cannot read a [discovery source](../guides/discovery.md), or ignores a part of it. "
+        "It keeps using the endpoints that it last read there.",
+        "Fix the source that the alert names.")
     DECLARATION_REFUSED = Entry("declaration-refused", "declaration refused", WARNING, "other",
-        "A declared name is invalid, taken, or over a limit.",
-        "Fix it, or raise the limit.")
+        "An Ingress, an HTTPRoute or a targets file declares a name that is invalid, belongs to "
+        "another namespace, or exceeds a limit.",
+        "Fix the object that the alert names, or raise the limit.")
     DRY_RUN = Entry("dry-run", "dry run", INFO, "all",
-        "This instance writes nothing.", "Restart it without `--dry-run`.", notice="summary")
+        "This instance writes nothing.",
+        "To go live, review `dnslbctl changes`, and restart it without `--dry-run`.",
+        notice="summary")
     NO_PROVIDER = Entry("no-provider", "no provider", INFO, "all",
         "Health is checked, but DNS is not updated.",
         "Configure [a provider](../providers/README.md).")
     NOTIFY_FAILED = Entry("notify-failed", "notification failed", WARNING, "other",
-        "Notifications cannot be delivered.", "Fix the receiver, or its entry in `[notify]`.")
+        "dnslb cannot deliver notifications to a receiver.",
+        "Fix the receiver, or its entry in `[notify]`.")
     HEARTBEAT_FAILED = Entry("heartbeat-failed", "heartbeat failed", WARNING, "other",
         "The heartbeat cannot be sent, so your monitoring may report dnslb as down.",
         "Check the `heartbeat` URL.")
     TEST = Entry("test", "test alert", WARNING, "other",
-        "Sent by `dnslb notify test`.", "Ignore it.")
+        "Someone ran `dnslb notify test`.",
+        "No action is needed.")
 
     # --------------------------------------------------------------------------------------- agents
     NO_QUORUM_OF_AGENTS = Entry("no-quorum-of-agents",
         "too few agents reporting", CRITICAL + INFO, "all",
-        "At most half of the agents have a vote, so all health is unknown.",
+        "Half of the agents or more are not reporting, so there is no majority and the health of "
+        "every endpoint is unknown.",
         "Start the missing agents, or fix their network.",
         stops_failover=True, steps="restart-agent")
     GATE_CLOSED = Entry("gate-closed", "failover blocked", CRITICAL, "all",
-        "After a start or a stall, too few agents have completed a round of checks.",
-        "Check the agents' logs and CPU load.", stops_failover=True)
+        "After it starts or stalls, dnslb writes nothing until most agents have completed a round "
+        "of checks. It has been waiting for more than 30 s.",
+        "Check the agents' logs and CPU load.",
+        stops_failover=True)
     AGENT_REFUSED = Entry("agent-refused", "agent rejected", WARNING + INFO, "host",
         "dnslb rejects an agent's connection or reports.",
-        "Fix its certificate, or list it in `agents`.")
+        "Fix the agent's certificate, or add its name to `agents`.")
     AGENT_SILENT = Entry("agent-silent", "agent not reporting", WARNING + INFO, "host",
-        "An agent has no vote: it does not report, reaches no anchor, or has a wrong clock.",
+        "An agent has no vote, because it does not report, cannot reach any anchor, or has a "
+        "wrong clock.",
         "Check its process, network, certificate and clock.",
         causes=(RAFT_SILENT, AGENT_REFUSED, NO_QUORUM_OF_AGENTS), topic="agent",
         steps="restart-agent")
     AGENT_SUSPECT = Entry("agent-suspect", "agent unreliable", WARNING, "host",
-        "An agent alone reports most endpoints down, or all its checks are inconclusive.",
-        "Check the network on its host.", topic="agent", steps="diagnose-agent")
+        "One agent reports most endpoints as down while the others do not, or all of its checks "
+        "are inconclusive.",
+        "Check the network on its host.",
+        topic="agent", steps="diagnose-agent")
     CHECKS_LATE = Entry("checks-late", "health checks delayed", WARNING, "host",
         "The built-in agent is overloaded, so failures are noticed late.",
-        "Give dnslb more CPU time, or check less often.")
+        "Give dnslb more CPU time, or raise `interval`.")
     ETCD = Entry("etcd", "cannot read from etcd", WARNING, "other",
-        "Reports do not arrive through [etcd](../migrating-from-go.md#etcd-and-healthd).",
+        "The agents' reports do not arrive through "
+        "[etcd](../migrating-from-go.md#etcd-and-healthd), so those agents will lose their votes.",
         "Fix the etcd error that the alert quotes.")
     ETCD_BOTH = Entry("etcd-both", "reports in both etcd stores", WARNING, "other",
         "Agents report to both the v2 and the v3 store, and dnslb reads only one.",
@@ -225,54 +266,71 @@ class Kind(StrEnum):
         "Agents that get their checks through etcd cannot run some of them.",
         "Let the agents report directly, or simplify the checks.")
     ETCD_MALFORMED = Entry("etcd-malformed", "invalid report in etcd", WARNING, "host",
-        "An agent's value in etcd is not a valid report.", "Find out what wrote it.")
+        "An agent's value in etcd is not a valid report.",
+        "Find out which program wrote it.")
     MONITOR_LIST = Entry("monitor-list", "cannot write health checks to etcd", WARNING, "other",
-        "The list of checks cannot be written.", "Fix the etcd error that the alert quotes.")
+        "dnslb cannot write the list of checks to etcd, so the agents keep their previous list.",
+        "Fix the etcd error that the alert quotes.")
     MONITOR_LIST_CONTESTED = Entry("monitor-list-contested",
         "health checks overwritten in etcd", WARNING, "other",
         "Another program keeps overwriting the agents' list of checks.", "Stop the other writer.")
 
     # ------------------------------------------------------------------------------------ endpoints
     OUTAGE = Entry("outage", "outage", ANY, "outage",
-        "Endpoints failed together. It is critical if a name is down or a withdrawal is held.",
-        "Fix the servers. If they work, fix the agents' network, and use `force-up` meanwhile.",
+        "One or more endpoints have failed. The alert is critical if a name has no healthy "
+        "endpoint left, or if a withdrawal is waiting for your approval.",
+        "Fix the servers.",
         notice="full")
     DISAGREEMENTS = Entry("disagreements", "agents disagree", INFO, "all",
-        "Endpoints of several names have no majority, so their records are unchanged.",
-        "Compare the votes.",
+        "The agents have no majority on endpoints of several names, so their records are "
+        "unchanged.",
+        "Compare the votes with `dnslbctl why NAME`, and fix the firewall or route of the agents "
+        "that are wrong.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     DISAGREEMENT = Entry("disagreement", "agents disagree", INFO, "name",
-        "An endpoint has no majority, so its record is unchanged.",
-        "Compare the votes with `dnslbctl why NAME`.",
+        "The agents have no majority on an endpoint, so its record is unchanged.",
+        "Compare the votes with `dnslbctl why NAME`, and fix the firewall or route of the agents "
+        "that are wrong.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT, DISAGREEMENTS), topic="health")
     UNKNOWN = Entry("unknown", "health unknown", WARNING + INFO, "name",
-        "No address of a name is known to be healthy, and not all are known to be down.",
-        "Make sure that a majority of the agents reports, and can run the name's checks.",
+        "The agents have no majority for a name: none of its addresses is known to be healthy, "
+        "but not all are known to be down.",
+        "Make sure that more than half of the agents are reporting, and that they can run the "
+        "name's checks.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT), stops_failover=True, topic="health")
     POSSIBLY_DOWN = Entry("possibly-down", "endpoint may be down", WARNING, "name",
-        "For a minute, an address has had a down vote but no majority.",
-        "Drain the address if it is down, and let every agent check it.",
+        "For a minute, at least one agent has reported an address as down, but too few agree to "
+        "withdraw it.",
+        "Compare the agents' votes with `dnslbctl why NAME`. If the server is down, drain it. "
+        "Then fix the agents that are wrong or have no vote.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL + WARNING, "name",
-        "A name has no healthy endpoint; `when-all-down` decides what is published.",
-        "Fix a server, or clear the drain of a healthy one.", causes=(OUTAGE,), topic="health")
+        "A name has no healthy endpoint. By default, its addresses stay in DNS; `when-all-down` "
+        "selects another behaviour. For a declared name that has never been in service, this is "
+        "only a warning.",
+        "Fix a server. If a healthy server is drained, return it with `dnslbctl clear ADDRESS`.",
+        causes=(OUTAGE,), topic="health")
     FAMILY_DOWN = Entry("family-down", "address family down", WARNING, "name",
-        "All IPv4 or all IPv6 addresses of a name are down, and withdrawn.",
-        "Check the agents' route for that family.", causes=(OUTAGE,), topic="health")
+        "All IPv4 addresses or all IPv6 addresses of a name are down, and have been withdrawn.",
+        "Fix the servers or their network.",
+        causes=(OUTAGE,), topic="health")
     DEGRADED = Entry("degraded", "degraded", WARNING + INFO, "name",
-        "Some endpoints of a name are down, and normally withdrawn. It is a warning below "
-        "`warn-below`.",
+        "Some endpoints of a name are down, and others are healthy. This is a warning only if "
+        "fewer healthy endpoints remain than `warn-below` requires.",
         "Fix the servers.",
         causes=(OUTAGE, NO_QUORUM_OF_AGENTS, AGENT_SUSPECT, DISAGREEMENTS), topic="health",
         notice="summary")
     UNSTABLE = Entry("unstable", "unstable server", CRITICAL + WARNING, "other",
-        "A server [keeps failing and recovering](../guides/health-checks.md#unstable-servers). "
-        'It is critical, with the title "repeated outages", if a name has been completely down '
-        "three times in ten minutes.",
+        "As a warning, a server [keeps failing some of its "
+        "checks](../guides/health-checks.md#unstable-servers), or keeps leaving DNS and "
+        "returning. The alert is critical if a name has been completely down three times in ten "
+        "minutes, however briefly.",
         "Check the servers' load and logs. Drain an unstable server only if the others can carry "
-        "its traffic.", may_affect_clients=True, skips_hold_down=True)
+        "its traffic.",
+        may_affect_clients=True, skips_hold_down=True)
     SITE_DOWN = Entry("site-down", "site down", WARNING, "site",
-        "No address of a site is healthy.", "Check the site, and the agents' path to it.",
+        "No address of a site is healthy.",
+        "Check the site, and the network path from the agents to it.",
         causes=(OUTAGE,), topic="site")
     SITE_DEGRADED = Entry("site-degraded", "site degraded", INFO, "site",
         "Some addresses of a site are down.", "Fix the servers.",
@@ -282,183 +340,234 @@ class Kind(StrEnum):
         "too few other endpoints are healthy.",
         "Uncordon or add another node before you evict its pods.")
     AWAITED = Entry("awaited", "waiting for health checks", WARNING, "name",
-        "A new address has had no health state for a minute, so the address that it replaces "
-        "stays in DNS.",
-        "Check that the agents have the same configuration, and reach the new address.")
+        "You replaced an address, but the agents have had no majority on the new one for a "
+        "minute. The old address stays in DNS until they do.",
+        "Check that all agents have the same configuration, and can reach the new address.")
     VISITORS = Entry("visitors", "auto-detected check problem", WARNING, "name",
         "Servers fail an [auto-detected check](../guides/health-checks.md#auto-detected-checks), "
         "or respond differently than before.",
-        "Fix the servers, or accept the new response with `dnslbctl learn NAME`.",
+        "Fix the servers. If their new response is correct, accept it with `dnslbctl learn NAME`.",
         stops_failover=True, topic="health")
     CONNECT_ONLY = Entry("connect-only", "port-only health check", INFO, "other",
         "A [service check](../guides/health-checks.md#service-checks) tests only the port, so it "
         "may miss a hung server.",
         "If the port expects TLS, use `tls://`. If a connection test is enough, use `tcp://`.")
     LOGIN_REFUSED = Entry("login-refused", "health check login refused", INFO, "other",
-        "MySQL refuses the check's login, so a hung server is noticed late.",
-        "Let the check log in, as the alert describes.")
+        "MySQL refuses the check's login, so a hung server could stay in DNS for 5 minutes.",
+        "Give the check [an account without "
+        "privileges](../guides/health-checks.md#mysql-and-mariadb).")
     SERVICE_ERROR = Entry("service-error", "health check passes despite an error", INFO, "other",
         "A [service check](../guides/health-checks.md#service-checks) passes although the "
         "server responds with an error.",
         "If clients get that error too, use an `exec` check that fails on it.")
     ROLE_UNCHECKED = Entry("role-unchecked", "role not verified", WARNING, "name",
-        "No check verifies an address's [`role`](../guides/health-checks.md#redis-roles), so it is "
-        "never added to DNS.", "Give it a `redis://` check, or remove `role`.")
+        "An address must have a Redis [`role`](../guides/health-checks.md#redis-roles), but none "
+        "of its checks can verify that. It is never added to DNS.",
+        "Give the address a `redis://` check, or remove `role`.")
     CHECK_CACHED = Entry("check-cached", "health check answered by a cache", INFO, "other",
-        "A cache answers the check.",
+        "A cache responds to the check, so dnslb would miss a failed application.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     CHECK_PROXY = Entry("check-proxy", "health check answered by a proxy", INFO, "other",
-        "A proxy answers the check.",
+        "A proxy responds to the check, so dnslb would miss a failed application.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     CHECK_STATIC = Entry("check-static", "health check of a static file", INFO, "other",
-        "The check gets a static file.",
+        "The check gets a static file, so dnslb would miss a failed application.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     RESPONSE_STALE = Entry("response-stale", "stale health check response", WARNING, "other",
-        "A cache answers with a stale page, so the application may be down.",
-        "Check the application, and drain the server if it is down.", stops_failover=True,
-        may_affect_clients=True)
+        "A cache responds to the health check with a stale page, so the application behind it may "
+        "be down.",
+        "Check the application, and drain the server if it is down.",
+        stops_failover=True, may_affect_clients=True)
     RESPONSE_STATIC = Entry("response-static",
         "health check now gets a static file", WARNING, "other",
-        "A static file has replaced the application's response, so the application may be down.",
-        "Check the application, and drain the server if it is down.", stops_failover=True,
-        may_affect_clients=True)
+        "The health check used to reach the application, and now gets a static file. The "
+        "application may be down.",
+        "Check the application, and drain the server if it is down.",
+        stops_failover=True, may_affect_clients=True)
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
         "certificate expires soon", WARNING, "other",
-        "Another certificate expires soon: an endpoint's, an agent's, `client-crt`, `etcd-crt`, "
-        "`healthd-crt` or a kubeconfig's, except from a credential plugin. It also covers a token "
-        "that is written in a kubeconfig.", "Renew it.")
+        "A certificate of an endpoint or an agent expires soon, or one that dnslb uses: "
+        "`client-crt`, `etcd-crt`, `healthd-crt` or a kubeconfig's. The alert also covers a token "
+        "that is written in a kubeconfig, but not the credentials of a kubeconfig's plugin.",
+        "Renew the certificate or token that the alert names.")
 
     # ------------------------------------------------------------------- held changes and overrides
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
-        "Withdrawals exceed [the guard's limit](../concepts.md#the-guard), or a discovery "
-        "source lost most of its addresses.",
-        "Approve them if the servers really are down.",
+        "So many addresses failed at once that withdrawing them all exceeds [the guard's "
+        "limit](../concepts.md#the-guard), or a discovery source suddenly lost most of its "
+        "addresses. They stay in DNS until you decide.",
+        "If the servers really are down, run `dnslbctl approve --withdrawals all`, or `dnslbctl "
+        "approve ID` for one change.",
         causes=(OUTAGE,), stops_failover=True, event="held", needs_approval=True)
     HELD_FIRST_CONTACT = Entry("held-first-contact", "unmanaged record", WARNING, "change",
-        "A change would overwrite a record that dnslb did not write.",
-        "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
+        "A change is waiting for approval, because it would overwrite a record that dnslb did not "
+        "write.",
+        "Review the change with `dnslbctl changes`. Apply it with `dnslbctl approve ID`, or "
+        "reject it with `dnslbctl drop ID`.",
         stops_failover=True, event="held", needs_approval=True)
     HELD_WILDCARD = Entry("held-wildcard", "wildcard conflict", WARNING, "change",
-        "A new name would end a wildcard's answers at and below that name.",
-        "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
+        "A wildcard currently answers for a new name. Creating the name would stop those answers, "
+        "for all record types and for the names below it, so the change is waiting for approval.",
+        "Review the change with `dnslbctl changes`. Apply it with `dnslbctl approve ID`, or "
+        "reject it with `dnslbctl drop ID`.",
         stops_failover=True, event="held", needs_approval=True)
     HELD_DELETION = Entry("held-deletion", "deletion held", WARNING, "change",
-        "More than half of a `[discover]` table's names disappeared within `delete-after`.",
-        "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
+        "More than half of the names of a `[discover]` table disappeared within `delete-after`, "
+        "so dnslb deletes their records only with your approval.",
+        "Review the change with `dnslbctl changes`. Apply it with `dnslbctl approve ID`, or "
+        "reject it with `dnslbctl drop ID`.",
         event="held", needs_approval=True)
     HELD_DRIFT = Entry("held-drift", "edited outside dnslb", WARNING, "change",
-        'Someone else edited a record, and `drift = "hold"`.',
-        "Review it with `dnslbctl changes`, then [approve or reject it](dnslbctl.md#held-changes).",
+        'Someone else edited a record. Because of `drift = "hold"`, dnslb restores it only with '
+        'your approval.',
+        "Review the change with `dnslbctl changes`. Apply it with `dnslbctl approve ID`, or "
+        "reject it with `dnslbctl drop ID`.",
         stops_failover=True, topic="drift", event="held", needs_approval=True)
     HELD_CONFIGURATION = Entry("held-configuration",
         "configuration needs approval", WARNING, "change",
-        "The leader's configuration is not the one that last determined DNS.",
-        "Give all voters the same configuration, or approve the change.",
+        "The leader's configuration differs from the [active "
+        "one](../guides/high-availability.md#change-the-configuration), so the changes that only "
+        "its file causes are waiting for approval.",
+        "Give all voters the same configuration and reload them, or run `dnslbctl approve ID`.",
         event="held", needs_approval=True)
     HELD_RETURN = Entry("held-return", "failback needs approval", WARNING, "name",
-        'An address has recovered, and `failback = "manual"`.', "Run `dnslbctl approve NAME`.",
+        'An address has recovered. Because of `failback = "manual"`, it returns to DNS only with '
+        'your approval.',
+        "Run `dnslbctl approve NAME`.",
         event="held", needs_approval=True, command="approve")
     DROPPED = Entry("dropped", "change rejected", INFO, "change",
-        "An operator rejected a held change.", "To apply it after all, run `dnslbctl approve ID`.")
+        "An operator rejected a held change. If it was a withdrawal, clients still get the failed "
+        "address.",
+        "To apply it after all, run `dnslbctl approve ID`.")
     PAUSED = Entry("paused", "DNS updates paused", WARNING + INFO, "other",
-        "An operator paused updates. Without an expiry, it becomes a warning after an hour.",
-        "Run `dnslbctl resume`.", stops_failover=True, notice="summary", command="resume")
+        "An operator paused DNS updates. A pause without an expiry becomes a warning after an "
+        "hour.",
+        "Review the pending changes with `dnslbctl changes`, then run `dnslbctl resume NAME`.",
+        stops_failover=True, notice="summary", command="resume")
     SITE_OVERRIDDEN = Entry("site-overridden", "site overridden", INFO, "site",
         "An operator drained or forced a whole site.",
-        "Run `dnslbctl clear site:NAME` when that is over.", topic="site", notice="summary")
+        "Run `dnslbctl clear site:NAME` when the site should follow its checks again.",
+        topic="site", notice="summary")
     DRAIN_IGNORED = Entry("drain-ignored", "drained address is in DNS", WARNING, "name",
         "A drained address is published as a [last resort](../concepts.md#the-drain-guarantee), "
         "because no other endpoint of the name is healthy.",
         "Repair or add another endpoint before you stop the drained server.")
     ADDRESS_REUSED = Entry("address-reused", "override may cover another server", WARNING, "name",
-        "A drained or forced-down address has returned with another check, or matched nothing "
-        "at an upgrade, so it may be another server.",
-        "Repeat the command if it is the same one.")
+        "A drained or forced-down address may now belong to another server: it has returned to "
+        "the configuration with a different check, or its override matched no endpoint during an "
+        "upgrade. The override still applies.",
+        "If it is the same server, repeat the `drain` or `force-down` command. Otherwise run "
+        "`dnslbctl clear ADDRESS`.")
     ENDLESS_DRAIN = Entry("endless-drain", "drain without expiry", WARNING, "override",
-        "A drain without an expiry has lasted seven days.", "Clear it, or repeat it with `--for`.",
+        "A drain without an expiry has lasted seven days.",
+        "Clear it, or repeat the `drain` command with `--for` to give it an expiry.",
         command="clear")
     ENDLESS_FORCE_DOWN = Entry("endless-force-down",
         "force-down without expiry", WARNING, "override",
         "A force-down without an expiry has lasted an hour.",
-        "Clear it, or repeat it with `--for`.", command="clear")
+        "Clear it, or repeat the `force-down` command with `--for` to give it an expiry.",
+        command="clear")
     ENDLESS_FORCE_UP = Entry("endless-force-up", "force-up without expiry", WARNING, "override",
-        "A force-up without an expiry has lasted an hour.", "Clear it, or repeat it with `--for`.",
+        "A force-up without an expiry has lasted an hour.",
+        "Clear it, or repeat the `force-up` command with `--for` to give it an expiry.",
         command="clear")
     ENDING_DRAIN = Entry("ending-drain", "drain expires soon", WARNING, "override",
-        "A drain is in the last tenth of its duration, or its last hour.",
-        "Clear it, or repeat it with `--for`.", command="drain")
+        "A drain is about to expire.",
+        "If you still need it, repeat the `drain` command with a new `--for`. Otherwise let it "
+        "expire.",
+        command="drain")
     ENDING_FORCE_DOWN = Entry("ending-force-down", "force-down expires soon", WARNING, "override",
-        "Like `ending-drain`, for a force-down.",
-        "Clear it, or repeat it with `--for`.")
+        "A force-down is about to expire.",
+        "If you still need it, repeat the `force-down` command with a new `--for`. Otherwise let "
+        "it expire.")
     ENDING_FORCE_UP = Entry("ending-force-up", "force-up expires soon", WARNING, "override",
-        "Like `ending-drain`, for a force-up.",
-        "Clear it, or repeat it with `--for`.")
+        "A force-up is about to expire.",
+        "If you still need it, repeat the `force-up` command with a new `--for`. Otherwise let it "
+        "expire.")
 
     # ------------------------------------------------------------------- providers and name servers
     SERVER_SILENT = Entry("server-silent", "DNS server unreachable", CRITICAL, "provider",
         "The DNS server that dnslb writes to does not respond.",
-        "Start it, or fix the network.",
+        "Start the DNS server, or fix the network path to it.",
         stops_failover=True, steps="start-dns-server", is_shared=True)
     CREDENTIALS_REJECTED = Entry("credentials-rejected",
         "provider credentials rejected", CRITICAL, "provider",
-        "AutoDNS rejects the login, and dnslb stops trying so that the account is not locked.",
-        "Fix the credentials, and reload.", stops_failover=True, by_error=True)
+        "AutoDNS rejects the login. dnslb has stopped trying, so that the account is not locked.",
+        "Correct the user, password or `autodns-context`.",
+        stops_failover=True, by_error=True)
     NOT_READY = Entry("not-ready", "cannot fail over", CRITICAL + WARNING, "name",
-        "A failover of these names [could not be written](../providers/readiness.md).",
-        "Fix the cause, then run `dnslbctl sync`.", stops_failover=True, by_error=True)
+        "dnslb's [readiness test](../providers/readiness.md) found that it could not write a "
+        "failover for these names, for example because a permission is missing.",
+        "Fix the cause that the alert names, then run `dnslbctl sync`.",
+        stops_failover=True, by_error=True)
     ZONE_ERRORS = Entry("zone-errors", "errors in several zones", CRITICAL + WARNING, "provider",
-        "Several zones of a provider cannot be read or written.",
-        "Fix the provider's error, then run `dnslbctl sync`.",
+        "dnslb cannot read or write several zones of one provider.",
+        "Fix the error that the alert quotes, then run `dnslbctl sync`.",
         causes=(CREDENTIALS_REJECTED, RESIGNED, SERVER_SILENT), stops_failover=True, command="sync",
         steps="start-dns-server")
     ZONE_ERROR = Entry("zone-error", "zone error", CRITICAL + WARNING, "zone",
-        "A zone cannot be read or written. It is critical once the provider has failed for 15 s, "
-        "or refuses.",
-        "Fix the provider's error, then run `dnslbctl sync`.",
+        "dnslb cannot read or write a zone. The alert is critical at once if the provider refuses "
+        "the request, and otherwise after 15 s of errors.",
+        "Fix the error that the alert quotes, then run `dnslbctl sync`.",
         causes=(CREDENTIALS_REJECTED, NOT_READY, RESIGNED, SERVER_SILENT, ZONE_ERRORS),
         stops_failover=True, event="zone-error", command="sync", steps="start-dns-server")
     ZONE_UNKNOWN = Entry("zone-unknown", "zone lookup failed", CRITICAL + WARNING, "name",
-        "The provider could not be asked which zone holds a name.",
-        "Fix the provider's error, then run `dnslbctl sync`.",
+        "dnslb does not know which zone contains a name, because its request to the provider "
+        "failed.",
+        "Fix the error that the alert quotes, then run `dnslbctl sync`.",
         causes=(CREDENTIALS_REJECTED, RESIGNED, SERVER_SILENT), stops_failover=True, topic="zone",
         event="zone-error")
     NO_ZONE = Entry("no-zone", "zone not found", CRITICAL + WARNING, "name",
-        "The provider has no zone for a name.", "Create the zone, or correct the name.",
+        "The provider has no zone that contains a configured name.",
+        "Create the zone, or correct the name in the configuration.",
         stops_failover=True, topic="zone")
     CNAME = Entry("cname", "record type conflict", CRITICAL + WARNING, "name",
-        "A name [has another record type](../guides/cname-targets.md#limits), or a member is too "
-        "old for CNAME targets.",
-        "Change the record or the configuration, or upgrade the member.", stops_failover=True)
+        "A name has a CNAME where dnslb should publish addresses, or the reverse, and dnslb "
+        "[never changes the record type](../guides/cname-targets.md#limits). The alert also fires "
+        "if a member is too old to support CNAME targets.",
+        "Replace the record at the provider, or change `record` in the configuration to match it. "
+        "If the alert names a member, upgrade it.",
+        stops_failover=True)
     WOULD_EMPTY = Entry("would-empty", "update would remove all addresses", WARNING, "name",
         "dnslb skipped a change that would leave a name without any address.",
         "Repair or add an endpoint, or approve a held change that adds one.", stops_failover=True)
     PLAN_REFUSED = Entry("plan-refused", "safety check failed", WARNING, "zone",
-        "A change failed dnslb's own final check, and was not sent.",
-        "Reload, and report the bug.", stops_failover=True)
+        "A change failed dnslb's own final safety check, and was not sent to the provider. This "
+        "is a bug in dnslb.",
+        "Run `dnslbctl reload`, and report the bug.",
+        stops_failover=True)
     DRIFT = Entry("drift", "edited outside dnslb", WARNING, "name",
         "Someone else edited a record, and dnslb leaves it as it is.",
-        'Fix the record, or set `drift = "restore"`.', stops_failover=True, topic="drift")
+        'Fix the record, or set `drift = "restore"` to let dnslb do so.',
+        stops_failover=True, topic="drift")
     DRIFT_RESTORED = Entry("drift-restored", "outside edit reverted", INFO, "name",
         "dnslb reverted someone else's edit within the last hour.",
         "Make permanent changes in dnslb's configuration.")
     RIVAL_WRITER = Entry("rival-writer", "conflicting writer", WARNING, "name",
-        "Something else [keeps editing a record](../providers/README.md#repeated-edits).",
+        "Another program [keeps editing a record](../providers/README.md#repeated-edits) that "
+        "dnslb manages.",
         "Find and stop the other writer.")
     BROKEN_ZONE_FILE = Entry("broken-zone-file", "invalid zone file", CRITICAL + WARNING, "zone",
-        "Name servers cannot load a zone file.", "Fix the file before the name server restarts.",
+        "A zone file has an error, so name servers cannot load it.",
+        "Fix the file, then reload the zone. **Do not restart the name server** until then.",
         stops_failover=True)
     RELOAD_FAILED = Entry("reload-failed", "zone reload failed", CRITICAL, "provider",
-        "`file-reload-command` fails.",
-        "Run the command as the dnslb user, and fix its error.", stops_failover=True)
+        "dnslb wrote a zone file, but `file-reload-command` fails, so the name server has not "
+        "loaded it.",
+        "Run the command as the dnslb user, and fix its error.",
+        stops_failover=True)
     NOT_LOADED = Entry("not-loaded", "zone file not loaded", CRITICAL, "zone",
-        "A name server did not load a change, so dnslb rolls it back.",
-        "Search that server's log for the record that it rejects.", stops_failover=True)
+        "A name server did not load a zone file after dnslb added a name, removed one or changed "
+        "a TTL. dnslb rolls that change back.",
+        "Search that server's log for the record that it rejects.",
+        stops_failover=True)
     OLD_ZONE_SERVED = Entry("old-zone-served", "outdated zone served", CRITICAL, "zone",
         "A name server has not loaded the current zone file.",
-        "[Reload the zone](../providers/zone-files.md).",
+        "[Reload the zone](../providers/zone-files.md#reloading), for example with `rndc reload "
+        "ZONE`.",
         causes=(BROKEN_ZONE_FILE, RELOAD_FAILED), stops_failover=True)
     SERIAL_NOT_RAISED = Entry("serial-not-raised", "zone serial not incremented", WARNING, "zone",
         "A zone file changed without a higher serial, so secondaries keep the old zone.",
@@ -469,24 +578,28 @@ class Kind(StrEnum):
         "Wait for the test, or follow the alert's next step.")
     NOT_PUBLISHED = Entry("not-published",
         "change not confirmed by name server", WARNING + INFO, "zone",
-        "A name server does not return a change after `verify-timeout`.",
-        "Check that server, and its zone transfers.",
+        "The provider accepted a change, but a name server still does not return it after "
+        "`verify-timeout`.",
+        "Check that name server, and its zone transfers from the primary.",
         causes=(RESIGNED, BROKEN_ZONE_FILE, SERVER_SILENT, RELOAD_FAILED, OLD_ZONE_SERVED),
-        stops_failover=True,
-        event="not-published", notice="full", steps="diagnose-name-server")
+        stops_failover=True, event="not-published", notice="full", steps="diagnose-name-server")
     NOT_VERIFIED = Entry("not-verified", "changes not verified", INFO, "zone",
-        "No name server of a zone can be queried.",
-        "List reachable ones in `verify-servers`, or set it to `off`.")
+        "dnslb cannot query any name server of a zone. It still writes failovers, but cannot "
+        "confirm that clients get them.",
+        "List reachable name servers in `verify-servers`, or set it to `off`.")
     DELEGATED_ELSEWHERE = Entry("delegated-elsewhere", "zone delegated elsewhere", WARNING, "zone",
         "The zone is delegated to other name servers than those that dnslb updates.",
         "Correct the delegation, or use the provider that serves the zone.", stops_failover=True,
         may_affect_clients=True)
     SIGNATURES_ENDED = Entry("signatures-ended", "DNSSEC signatures expired", WARNING, "zone",
-        "DNSSEC signatures have expired.", "Sign the zone again.")
+        "The zone's DNSSEC signatures have expired.",
+        "Sign the zone again.")
     STEERING = Entry("steering", "broken steering record", CRITICAL, "name",
-        "For a [steered name](../guides/weights-and-geo.md), a name server keeps "
-        "returning an error, no records, or records that the pools do not explain.",
-        "Restore the record, or fix that server.",
+        "A name server keeps returning a wrong answer for a [steered "
+        "name](../guides/weights-and-geo.md): an error, no records, or records that do not come "
+        "from its pools.",
+        "If only one name server is wrong, fix that server. Otherwise restore the record with "
+        "`dnslb steer apply --config FILE`, or manually if you maintain it yourself.",
         may_affect_clients=True, is_shared=True)
     DEAD_HINT = Entry("dead-hint", "failed address in HTTPS record", WARNING, "name",
         "An [HTTPS record](../providers/README.md#addresses-in-https-records) points browsers to "
@@ -497,10 +610,12 @@ class Kind(StrEnum):
         "The service rejects the [fencing "
         "condition](../providers/README.md#fencing-at-cloudflare-and-route-53), so dnslb writes "
         "without it.",
-        "Failover still works.")
+        "No action is needed, and failover still works. A stalled former leader could write "
+        "outdated records once.")
     PASSWORD_EXPIRY = Entry("password-expiry", "provider password expiry",
         CRITICAL + WARNING, "provider",
-        "The AutoDNS password expires soon.", "Change it at AutoDNS and in dnslb's configuration.")
+        "The AutoDNS password expires soon.",
+        "Change the password at AutoDNS, and then in dnslb's configuration.")
     PROVIDER_CAVEAT = Entry("provider-caveat", "provider caveat", WARNING + INFO, "provider",
         "An octoDNS class has an [unreviewed version](../providers/octodns.md#other-versions), or "
         "your names exceed a [quota](../providers/octodns.md#other-services) of its service.",
@@ -511,9 +626,10 @@ class Kind(StrEnum):
 
     # -------------------------------------------------------------------------------- the guarantee
     FAILOVER_BLOCKED = Entry("failover-blocked", "failover blocked", CRITICAL, "name",
-        "A failed address [should have left DNS](../concepts.md#the-guarantee), every published "
-        "address of a name is down, or the health of a whole name is unknown.",
-        "Remove the obstacle that the alert names.",
+        "dnslb cannot keep [its guarantee](../concepts.md#the-guarantee) for a name. Either a "
+        "failed address is still in DNS after its deadline, or every published address is down, "
+        "or the health of all its addresses is unknown.",
+        "Remove the obstacle that the alert names, such as a provider error or a held change.",
         causes=(STATE_STORE, STATE_DIRECTORY, GATE_CLOSED, NO_QUORUM_OF_AGENTS, FROZEN, NO_ZONE,
         CNAME, UNKNOWN, POSSIBLY_DOWN, RELOAD_FAILED, BROKEN_ZONE_FILE, NOT_LOADED, OLD_ZONE_SERVED,
         SERIAL_NOT_RAISED, RAFT_NO_LEADER, RAFT_SLOW, KUBERNETES, LEASE_STUCK, LEASE_STATE,

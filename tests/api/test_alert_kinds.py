@@ -5,15 +5,17 @@ from __future__ import annotations
 import re
 import tomllib
 from pathlib import Path
-from typing import Any
+from string import Template
 
 import pytest
 
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_titles import alert_title
 from dnslb.cli.framework.help_lookup import find_page
 from dnslb.config.syntax.arguments import format_flag
 from dnslbctl import cli
 from dnslbctl.usage.raft_usage import parse_raft_command
+from tests.deploy.manual import page_anchors
 from tests.tidy import ROOT
 
 PAGE_PATH = ROOT / "docs/reference/alerts.md"
@@ -22,41 +24,71 @@ PAGE_HEADER = """# Alerts
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-`dnslbctl status` shows each alert with its kind in brackets, and with its own next step. Only
-critical alerts and warnings are [notified](../operations/alerting.md). One that is a consequence of
-another is listed as part of it (`part_of`). Below, `FILE` is dnslb's configuration, `NAME` a load
-balancer, and `SERVER` an authoritative name server.
+Search this page for the alert's title, such as "unstable leadership", or for its kind, which
+`dnslbctl status` shows in brackets. Each alert also names what is affected, and has its own next
+step.
+
+dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
+[notices](#notices). If one alert causes another, you are notified only of the cause, so fix that
+first.
+
+In the commands below, `FILE` is dnslb's configuration, `NAME` is a load balancer, and `SERVER` is
+an authoritative name server of the zone.
 """
-FAMILY_BY_TITLE = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
+NOTICES_HEADER = """## Notices
+
+These have the severity `info`. They appear in `dnslbctl status`, and send no notification.
+
+| title | kind | meaning | what to do |
+|---|---|---|---|"""
+RUNBOOKS_BY_SECTION = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
+SHARED_SENTENCES = RUNBOOKS_BY_SECTION.pop("shared")
 NOTICES = sorted(kind for kind in Kind if kind.entry.severities == ("info",))
+CRITICAL_KINDS = [kind for kind in Kind if "critical" in kind.entry.severities]
 # These are raised under a name that is put together from the kind of a held change or override.
 COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
-def render_kind(kind: Kind, family_action: str = "", note: str = "") -> str:
-    """Return the kind's line, with the anchor that notifications and alerting rules link to."""
-    entry = kind.entry
-    severities = "" if kind in NOTICES else f" ({', '.join(entry.severities)})"
-    action = "" if entry.action in family_action else entry.action
-    text = " ".join(filter(None, (entry.meaning, action, note)))
-    return f'- <a id="{kind}"></a>`{kind}`{severities}: {text}'
+def render_title(kind: Kind) -> str:
+    """Return every title of the kind, since a few have one for each severity."""
+    titles = dict.fromkeys(alert_title(kind, severity) for severity in kind.entry.severities)
+    text = " / ".join(titles)
+    return text[0].upper() + text[1:]
 
 
-def render_family(title: str, family: dict[str, Any]) -> str:
-    action = family.get("action", "")
-    lines = [f"## {title}", "", f"**Clients:** {family['clients']}"]
-    lines.append(f"**Confirm:** {family['confirm']}")
-    if action:
-        lines.append(f"**Action:** {action}")
-    lines.append("")
-    lines += [render_kind(Kind(name), action, note) for name, note in family["kinds"].items()]
+def render_critical_index() -> str:
+    lines = ["## Critical alerts by title", ""]
+    for title, kind in sorted((alert_title(kind, "critical"), kind) for kind in CRITICAL_KINDS):
+        lines.append(f"- [{title}](#{kind}) (`{kind}`)")
     return "\n".join(lines) + "\n"
 
 
+def render_runbook(kind: Kind, runbook: dict[str, str]) -> str:
+    """Return the kind's section, with the anchor that notifications and alerting rules link to."""
+    entry = kind.entry
+    text = {key: Template(value).substitute(SHARED_SENTENCES) for key, value in runbook.items()}
+    fix = " ".join(filter(None, (entry.action, text.get("then"))))
+    return (
+        f'### <a id="{kind}"></a>{render_title(kind)}: `{kind}`\n\n'
+        f"{entry.meaning}\n\n"
+        f"- **Severity:** {' or '.join(entry.severities)}\n"
+        f"- **Effect on clients:** {text['impact']}\n"
+        f"- **Confirm:** {text['confirm']}\n"
+        f"- **Fix:** {fix}\n"
+    )
+
+
+def render_notice(kind: Kind) -> str:
+    title_cell = f'<a id="{kind}"></a>{render_title(kind)}'
+    return f"| {title_cell} | `{kind}` | {kind.entry.meaning} | {kind.entry.action} |"
+
+
 def render_reference_page() -> str:
-    families = [render_family(title, family) for title, family in FAMILY_BY_TITLE.items()]
-    notices = ["## Notices", "", "These are only informational.", "", *map(render_kind, NOTICES)]
-    return "\n".join([PAGE_HEADER, *families, *notices, ""])
+    parts = [PAGE_HEADER, render_critical_index()]
+    for section, runbooks in RUNBOOKS_BY_SECTION.items():
+        parts.append(f"## {section}\n")
+        parts += [render_runbook(Kind(name), runbook) for name, runbook in runbooks.items()]
+    return "\n".join([*parts, NOTICES_HEADER, *map(render_notice, NOTICES), ""])
 
 
 def test_reference_page_is_up_to_date():
@@ -67,17 +99,20 @@ def test_every_kind_has_exactly_one_anchor():
     assert sorted(re.findall(r'<a id="(.+?)">', PAGE_PATH.read_text())) == sorted(Kind)
 
 
-def test_every_notified_kind_has_client_impact_confirmation_and_action():
-    families = FAMILY_BY_TITLE.values()
-    kinds = [name for family in families for name in family["kinds"]]
-    assert sorted(kinds) == sorted(set(Kind) - set(NOTICES))
-    assert {key for family in families for key in family} == {
-        "clients",
-        "confirm",
-        "action",
-        "kinds",
-    }
-    assert all(family["clients"] and family["confirm"] for family in families)
+def test_no_section_heading_takes_the_anchor_of_a_kind():
+    assert page_anchors("\n".join(f"## {name}" for name in RUNBOOKS_BY_SECTION)).isdisjoint(Kind)
+
+
+def test_every_title_in_a_notification_is_on_the_page():
+    page = PAGE_PATH.read_text().lower()
+    titles = {alert_title(kind, severity) for kind in Kind for severity in kind.entry.severities}
+    assert [title for title in titles if title.lower() not in page] == []
+
+
+def test_every_notified_kind_has_one_runbook():
+    runbooks = [item for section in RUNBOOKS_BY_SECTION.values() for item in section.items()]
+    assert sorted(name for name, _ in runbooks) == sorted(set(Kind) - set(NOTICES))
+    assert {key for _, runbook in runbooks for key in runbook} == {"impact", "confirm", "then"}
     assert [kind for kind in Kind if not kind.entry.action] == []
 
 
