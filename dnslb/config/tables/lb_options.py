@@ -13,6 +13,7 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import read_secret, world_readable_warning
 from dnslb.config.tables import split_horizon
 from dnslb.config.tables.client_certificate import read_client_certificate
+from dnslb.config.tables.foreign_keys import foreign_key_hint
 from dnslb.config.tables.http_options import (
     AUTHORIZATION_HEADER,
     LOGIN_KEYS,
@@ -200,8 +201,8 @@ class OptionReader:
                 with self.problems.recording_errors(key_origin):
                     self._add(options, LB_KEYS[key], raw_value, key_origin)
             elif key not in ("endpoints", FROM):
-                message = f"unknown load balancer key{unknown_key_hint(key, self.known_keys)}"
-                self.problems.error(origin.where(key), message)
+                hint = foreign_key_hint(key) or unknown_key_hint(key, self.known_keys)
+                self.problems.error(origin.where(key), f"unknown load balancer key{hint}")
         if self.problems.errors_added == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
             with self.problems.recording_errors(origin):
                 self._assign_login(options, name, table)

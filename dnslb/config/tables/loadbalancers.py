@@ -25,6 +25,7 @@ from dnslb.config.syntax.toml_values import toml_value
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables import cname, split_horizon
 from dnslb.config.tables.endpoint_sources import read_sources
+from dnslb.config.tables.foreign_keys import foreign_key_hint
 from dnslb.config.tables.lb_options import LbOptions, MonitorOptions, OptionReader
 from dnslb.config.tables.table_keys import (
     ALL_LB_KEYS,
@@ -375,6 +376,14 @@ class LoadBalancerReader:
                     problems.error(origin.where("endpoints"), f"{e.label} is listed twice")
 
 
+def _endpoint_key_hint(key: str) -> str:
+    if key == "url":
+        return "; did you mean monitor?"
+    if advice := foreign_key_hint(key):
+        return f"; health checks are set for the whole load balancer{advice}"
+    return unknown_key_hint(key, ENDPOINT_KEYS)
+
+
 def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint | EndpointSource:
     """Parse one endpoint with an explicit check. ``site`` is the default if it sets none."""
     if isinstance(raw_entry, str):
@@ -385,10 +394,7 @@ def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint
         raise InvalidValue(f"expected {EXPECTED_ENDPOINT_TEXT}, {describe_value(raw_entry)}")
     for key in raw_entry:
         if key not in ENDPOINT_KEYS:
-            hint = unknown_key_hint(key, ENDPOINT_KEYS)
-            if key == "url":
-                hint = "; did you mean monitor?"
-            raise InvalidValue(f"unknown endpoint key {key[:80]!r}{hint}")
+            raise InvalidValue(f"unknown endpoint key {key[:80]!r}{_endpoint_key_hint(key)}")
     if cname.TARGET_KEY in raw_entry:
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
     url = raw_entry.get("monitor")
