@@ -69,11 +69,12 @@ class TestAgents:
             "dnslb.toml:1: agents: agent a is configured twice"
         ]
 
-    def test_more_than_99_agents_are_rejected(self, loader: ConfigLoader) -> None:
+    @pytest.mark.parametrize("count", [100, 1500])
+    def test_more_than_99_agents_are_rejected(self, loader: ConfigLoader, count: int) -> None:
         problems = loader.problems(
-            argv=[*MINIMAL_ARGV, "-agent", ",".join(f"a{i}" for i in range(100))]
+            argv=[*MINIMAL_ARGV, "-agent", ",".join(f"a{i}" for i in range(count))]
         )
-        assert problems == ["--agent: more than 99 agents are configured"]
+        assert problems == [f"--agent: has {count} entries; the limit is 99"]
 
     @pytest.mark.parametrize(
         ("agents", "expected_warnings"),

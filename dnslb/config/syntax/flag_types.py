@@ -89,6 +89,8 @@ class ValueKind(Generic[T]):
     """All valid values, if they are a few fixed words. Shell completion offers them."""
     keeps_whitespace: bool = False
     """Whether leading and trailing whitespace is part of the value."""
+    items_max: int = LIST_LENGTH_MAX
+    """For a list, the greatest number of items."""
 
     def with_placeholder(self, placeholder: str) -> ValueKind[T]:
         """Return a copy of this type with a different placeholder in the help."""
@@ -100,13 +102,15 @@ def _split_commas(text: str) -> list[str]:
 
 
 def list_of(
-    kind: ValueKind[T], split: Callable[[str], list[str]] = _split_commas
+    kind: ValueKind[T],
+    split: Callable[[str], list[str]] = _split_commas,
+    items_max: int = LIST_LENGTH_MAX,
 ) -> ValueKind[tuple[T, ...]]:
     """Return the type of a list of ``kind`` values.
 
     It is an array in TOML. Elsewhere, the flag is repeated or its text is divided by ``split``.
     """
-    return replace(kind, split=split)  # type: ignore[return-value]
+    return replace(kind, split=split, items_max=items_max)  # type: ignore[return-value]
 
 
 def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
@@ -538,8 +542,8 @@ class ValueReader:
         if self._kind.split is None:
             return self._read_item(raw_values[-1])
         items = [item for text in raw_values for item in self._split_items(text)]
-        if len(items) > LIST_LENGTH_MAX:
-            self._fail((), f"has more than {LIST_LENGTH_MAX} entries")
+        if len(items) > self._kind.items_max:
+            self._fail((), f"has {len(items)} entries; the limit is {self._kind.items_max}")
             return ()
         has_indexes = isinstance(raw_values[0], list)
         return tuple(

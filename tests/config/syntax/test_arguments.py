@@ -208,8 +208,8 @@ def test_long_value_is_truncated_in_the_error() -> None:
 
 
 def test_list_with_more_than_1000_entries_is_rejected() -> None:
-    _, problems, _ = parse_argv("-agent", ",".join(f"a{i}" for i in range(1001)))
-    assert problems == ["--agent: has more than 1000 entries"]
+    _, problems, _ = parse_argv("-verify-servers", ",".join(f"a{i}" for i in range(1001)))
+    assert problems == ["--verify-servers: has 1001 entries; the limit is 1000"]
 
 
 def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
