@@ -217,3 +217,25 @@ def test_failed_check_without_a_path_names_the_default_path(
     )
     assert main.run(argv, {}) == 0
     assert "HTTP 200; dnslb requested /healthz, because the URL has no" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("endpoint", ["192.0.2.1", "tcp://192.0.2.1:25", "tcp://a.example:25"])
+@pytest.mark.parametrize(
+    ("settings", "has_note"),
+    [("fall = 5", True), ("fall = 5\ndown-after = 50", False), ("", False), ("fall = 1", False)],
+)
+def test_raised_fall_without_down_after_gets_a_note(
+    config_file: Path, capsys: Capture, endpoint: str, settings: str, has_note: bool
+) -> None:
+    config_file.write_text(
+        'election = "singleton"\nstate-dir = "state"\ncontrol-socket = "sock"\nport = 0\n'
+        f'[lb."www.example.org"]\nendpoints = ["{endpoint}"]\ninterval = 10\n{settings}\n'
+    )
+    assert run_offline(["-cfg", "dnslb.toml"], {}) == 0
+    note = (
+        "failure delay:   none for www.example.org. A failed check is retried after 50 ms, so "
+        "fall = 5 does not wait for 5 intervals (50 s) before it withdraws a server; to wait, set "
+        "down-after = 50\n"
+    )
+    output = capsys.readouterr().out
+    assert note in output if has_note else "failure delay" not in output
