@@ -22,8 +22,8 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
-from tests.control.user_names import own_user_name
 from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
+from tests.control.user_names import own_user_name
 from tests.doubles.operations import (
     INSTANCE_INFO,
     FakeOperations,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 from pathlib import Path
 
@@ -11,8 +10,8 @@ import pytest
 import trio
 
 from dnslb.net.http.server_connection import RejectionReason
-from tests.control.user_names import own_user_name
 from tests.control.server_harness import STATUS, raw_get_request, running_server
+from tests.control.user_names import own_user_name
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 

@@ -28,6 +28,7 @@ COMMIT_BY_RELEASE = {
     "0.3.0+099c6309": "099c6309929f1be13a6b08f4131d7258ff392fdb",
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
     "0.5.0": "db8180b9c8cf1c341ccd6694816f7148f482ba88",
+    "0.6.0": "17319d4848bfdb52efd90b31c3ab67659922b1f2",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
