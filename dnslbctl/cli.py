@@ -503,8 +503,10 @@ def _validate_arguments(spec: CommandSpec, arguments: list[str]) -> None:
     if spec.arguments == "ENDPOINT..." and not all(arg.strip() for arg in arguments):
         raise UsageError(f"{spec.name}: an ENDPOINT argument is empty", spec.name)
     if len(arguments) > spec.args_max:
-        extra_args = " ".join(arguments[spec.args_max :])
-        raise UsageError(f"unexpected argument {extra_args!r} for {spec.name}{advice}", spec.name)
+        problem = f"unexpected argument {arguments[spec.args_max]!r} for {spec.name}"
+        if spec.args_max > 1:
+            problem = f"{spec.name} takes at most {spec.args_max} arguments, not {len(arguments)}"
+        raise UsageError(f"{problem}{advice}", spec.name)
 
 
 def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> None:

@@ -122,6 +122,8 @@ def test_no_command_selects_the_console() -> None:
         ("--socket", "--socket requires a value: --socket PATH"),
         ("why", "why requires a name"),
         ("why a b", "unexpected argument 'b' for why"),
+        ("why a b c", "unexpected argument 'b' for why"),
+        pytest.param("drain" + " x" * 300, "drain takes at most 100 arguments, not 300", id="300"),
         ("drain", "drain requires an endpoint"),
         ("drain x", "drain requires --reason, such as"),
         ("drain x --reason", "--reason requires a value"),
