@@ -29,6 +29,7 @@ from dnslb.cli.cluster.host_config import (
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
+from dnslb.cli.cluster.loopback_providers import loopback_provider_warnings
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.config.host_requirements import Requirement, host_requirements
 from dnslb.config.syntax.toml_values import toml_value
@@ -232,6 +233,8 @@ class _HostFileBuilder:
         self._certificate_expires_at: datetime | None = None
         # What a member needs besides its host file; known after `check_preconditions`.
         self._requirements: list[Requirement] = []
+        # Doubts about the shared configuration; also known after `check_preconditions`.
+        self._warnings: list[str] = []
 
     def check_preconditions(self, host_ids: Sequence[str]) -> None:
         """Raise `DnslbError` if the shared configuration is invalid, or if a host file for one of
@@ -244,6 +247,7 @@ class _HostFileBuilder:
         path = Path(self._cluster.settings)
         config = validate_shared_config(path, member_settings, self._cluster.members)
         self._requirements = host_requirements(config)
+        self._warnings = [*loopback_provider_warnings(config, self._cluster.members.values())]
         override_settings(self._text, member_settings)
 
     def create_host_files(self, host_ids: Sequence[str]) -> None:
@@ -252,6 +256,12 @@ class _HostFileBuilder:
         create_files_exclusively([(path, content, 0o600) for path, content in host_files.items()])
         self._cluster.write(self._directory)
         self.print_instructions(host_files)
+        if self._warnings and any(name in self._cluster.members for name in host_ids):
+            print(*self._warnings, sep="\n")
+            print(
+                f"After editing {self._cluster.settings}, recreate the host files with: "
+                f"dnslb cluster renew {' '.join(host_ids)}"
+            )
 
     def build(self, host_ids: Sequence[str]) -> dict[Path, bytes]:
         """Return the contents of the host files for ``host_ids`` by path, without writing them."""

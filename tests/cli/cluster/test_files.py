@@ -542,3 +542,37 @@ def test_receivers_urls_reach_the_hosts(
     receivers = load_config(["-cfg", "there/dnslb.toml"], {}).notify.to
     assert [receiver.url.reveal() for receiver in receivers[:3]] == urls
     assert {receiver.url.file.parent for receiver in receivers[1:3]} == {workdir / "there/secrets"}
+
+
+POWERDNS_CONFIG = 'provider = "powerdns"\nowner-id = "example"\npowerdns-key = "file:api.key"\n'
+
+
+@pytest.mark.parametrize(
+    ("config", "hosts", "warning"),
+    [
+        (COMMON_CONFIG, ("192.0.2.1", "192.0.2.2"), "bind-server points to 127.0.0.1"),
+        (POWERDNS_CONFIG, ("192.0.2.1", "192.0.2.2"), "powerdns-url points to 127.0.0.1"),
+        (COMMON_CONFIG.replace("127.0.0.1", "192.0.2.53"), ("192.0.2.1", "192.0.2.2"), ""),
+        (COMMON_CONFIG, ("127.0.0.1", "127.0.0.2"), ""),
+        (COMMON_CONFIG, ("192.0.2.1:3648", "192.0.2.1:3649"), ""),
+    ],
+)
+def test_provider_on_loopback_gets_a_warning_if_the_members_are_on_several_hosts(
+    workdir: Path, capsys: Capture, config: str, hosts: tuple[str, str], warning: str
+) -> None:
+    (workdir / "api.key").write_text("not-a-real-key")
+    (workdir / "dnslb.toml").write_text(config)
+    run_cluster_command("new", f"a={hosts[0]}", f"b={hosts[1]}", "-cfg", "dnslb.toml")
+    output = capsys.readouterr().out
+    assert f"Warning: {warning}" in output if warning else "Warning" not in output
+
+
+def test_renew_puts_the_corrected_provider_into_the_host_files(
+    workdir: Path, capsys: Capture
+) -> None:
+    new_cluster()
+    assert "recreate the host files with: dnslb cluster renew a b c\n" in capsys.readouterr().out
+    (workdir / "dnslb.toml").write_text(COMMON_CONFIG.replace("127.0.0.1", "192.0.2.53"))
+    run_cluster_command("renew", "a", "b", "c")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
+    assert read_toml(workdir / "there/dnslb.toml")["bind-server"] == "192.0.2.53"
