@@ -93,6 +93,18 @@ def print_findings(surveys: Sequence[SurveyedName]) -> None:
     lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in surveys]
     details = _group_details(surveys)
     lines += (f.labelled_text(names) for f, names in details.items() if f.level == "warning")
+    _print_lines(lines)
+
+
+def print_skipped_names(surveys: Sequence[SurveyedName]) -> None:
+    """Warn about the names that got no load balancer, since the exit code does not show them."""
+    if skipped := [survey for survey in surveys if not survey.has_endpoints]:
+        summary = f"skipped {len(skipped)} of {plural(len(surveys), 'name')}"
+        lines = [f"warning: {summary}, for which this configuration provides NO FAILOVER:"]
+        _print_lines([*lines, *(f"  {_unchecked_reason(survey)}" for survey in skipped)])
+
+
+def _print_lines(lines: Sequence[str]) -> None:
     for line in lines:
         print(_for_terminal(line) if sys.stderr.isatty() else to_printable(line), file=sys.stderr)
 

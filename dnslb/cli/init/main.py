@@ -31,7 +31,7 @@ from dnslb.cli.init.debian_package import (
     is_service_config,
     start_command,
 )
-from dnslb.cli.init.findings import describe_findings, print_findings
+from dnslb.cli.init.findings import describe_findings, print_findings, print_skipped_names
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.notify_table import NotifyArgument, read_notify_arguments, receiver_entries
 from dnslb.cli.init.prompts import (
@@ -71,7 +71,7 @@ TEST_STEP = (
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb init``, and return the exit code of ``dnslb plan`` for the new configuration.
 
-    Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
+    Raises `DnslbError` if the configuration is incomplete, or if every name is skipped.
     """
     arguments = parse_arguments(argv, INIT_PAGE.options, USAGE)
     requested_names = _parse_names(arguments.args)
@@ -102,6 +102,7 @@ def run(argv: Sequence[str]) -> int:
         _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
     else:
         _print_to_stderr(f"warning: {other_owner_warning(owned_survey)}", TEST_STEP)
+    print_skipped_names(surveys)
     return exit_code
 
 

@@ -194,6 +194,21 @@ def test_init_generates_configuration_for_a_dynamic_zone(
     assert result.returncode == 0
 
 
+def test_skipped_names_are_the_last_thing_that_init_prints(
+    sites: tuple[InitTestHost, InitTestHost],
+) -> None:
+    site, _ = sites
+    site.start_named(UPDATE_POLICY)
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
+    result = site.run_init("www.example.org", "old.example.org", "new.example.org")
+    assert list(parse_config(result)["lb"]) == ["www.example.org"]
+    summary, cname_reason, absence_reason = result.stderr.splitlines()[-3:]
+    assert summary.startswith("warning: skipped 2 of 3 names")
+    assert "old.example.org is a CNAME for www.example.org" in cname_reason
+    assert "new.example.org is not in DNS yet" in absence_reason
+    assert result.returncode == 0
+
+
 def test_init_generates_configuration_for_a_static_zone_file(
     sites: tuple[InitTestHost, InitTestHost],
 ) -> None:
