@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,6 +14,7 @@ import pytest
 from dnslb import __version__
 from tests.deploy.conftest import HostFactory
 from tests.deploy.debian import (
+    BUILD_SCRIPT,
     PACKAGE_FILES_DIR,
     PYTHON,
     build_later_release,
@@ -64,6 +66,17 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
     (tmp_path / "usr/bin/python3").symlink_to(PYTHON)  # The package's link to it is relative.
     bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
+
+
+def test_build_names_its_missing_dependencies_before_it_starts(tmp_path: Path) -> None:
+    command = [shutil.which("bash"), ROOT / BUILD_SCRIPT, tmp_path / "out"]
+    result = subprocess.run(
+        command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False
+    )
+    [error] = result.stderr.splitlines()
+    assert "sudo apt-get install dpkg-dev debhelper" in error
+    assert result.returncode == 1
+    assert not (tmp_path / "out").exists()
 
 
 def test_start_wrapper_survives_sighup_while_it_checks_the_configuration(tmp_path: Path) -> None:
