@@ -40,6 +40,7 @@ def _code_blocks(language: str) -> list[str]:
 (GRANT_ACCESS_SCRIPT,) = _code_blocks("sh")
 TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
 INGRESS_YAML, RBAC_RULES_YAML, HELM_VALUES_YAML = _code_blocks("yaml")
+(EVENTS_SESSION,) = _code_blocks("console")
 (NAMES_JSON,) = _code_blocks("json")
 SHOP_NAME = "shop.apps.example.org"
 FRA_IP, AMS_IP = "127.0.0.1", "127.0.0.2"
@@ -230,6 +231,9 @@ def test_life_of_a_name_behind_traefik_has_true_events_and_no_page(
     harness.start()
     harness.wait(lambda: _newest_event(ams.kube, "Ingress").startswith("Published"))
     expect("Ingress", published, FRA_IP)
+    command_line, *documented_lines = EVENTS_SESSION.replace("192.0.2.1", FRA_IP).splitlines()
+    printed = fra.kube.run(*command_line.split()[1:]).stdout
+    assert set(documented_lines) <= set(printed.splitlines()), printed
 
     fra.scale(0, pod_port)
     cause = rf"{FRA_IP} at site fra .* HTTP 404\. Check that the backend Service has ready pods"

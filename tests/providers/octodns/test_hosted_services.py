@@ -347,7 +347,8 @@ async def test_class_without_an_adapted_method_is_refused(
     cloudflare_harness: HostedHarness[Cloudflare], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr("octodns_cloudflare.CloudflareProvider._change_keyer")
-    with pytest.raises(ProviderRefusal, match="version of CloudflareProvider is not supported"):
+    error = "version of CloudflareProvider is not supported .* octodns-cloudflare==1.2.0"
+    with pytest.raises(ProviderRefusal, match=error):
         await cloudflare_harness.read()
 
 

@@ -13,7 +13,9 @@ from typing import Any, ClassVar, TypeVar
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
+from dnslb.providers.octodns.class_loader import class_defining_apply
 from dnslb.providers.octodns.http_trace import DENIED_STATUSES
+from dnslb.providers.octodns.installation import install_command
 from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata, ZoneHints
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
@@ -90,9 +92,10 @@ class Adapter:
         """
         original_method = getattr(owner, method_name, None)
         if not callable(original_method):
+            provider_class = type(self.provider)
             raise ProviderRefusal(
-                f"this version of {type(self.provider).__name__} is not supported (it has no "
-                f"{method_name}); install the version that docs/providers/octodns.md lists"
+                f"this version of {provider_class.__name__} is not supported (it has no "
+                f"{method_name}); run {install_command(class_defining_apply(provider_class))}"
             )
         setattr(owner, method_name, replacement)
         return original_method
