@@ -7,6 +7,7 @@ the records of about 140 names on a few servers, and ends when every BIND return
 
 Goal: over 20,000 changes, a process grows by at most 5% in the second half, and ends below 1.5
 times its size after the first minute. An installation stops once all its processes exceed that.
+SIGTERM ends the run after the current round, with the figures so far.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import compileall
 import signal
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
@@ -36,6 +38,7 @@ ROUND_S_MAX = 30.0
 ROUNDS_PER_TRANSFER = 10
 SMOOTHING_ROUNDS = 5
 GROWTH_MAX = 1.5
+stop_requested = threading.Event()
 
 
 def resident_mb(pid: int) -> float:
@@ -106,10 +109,12 @@ async def soak(programs: list[Single], churn: Churn, servers: WebServers, change
                 nursery.start_soon(follow_round, log.program, churn)
         elapsed_s = trio.current_time() - start_time
         sizes = " ".join(f"{mb:.1f}" for log in logs for mb in log.record(elapsed_s))
-        if churn.round % 5 == 0:
-            print(f"{elapsed_s:.0f} s, {churn.change_count} changes: {sizes} MB", file=sys.stderr)
+        used = " ".join(f"{log.program.cpu_s:.0f}" for log in logs)
+        progress = f"{elapsed_s:.0f} s, {churn.change_count} changes: {sizes} MB; {used} CPU-s"
+        print(progress, file=sys.stderr)
+        is_finished = churn.change_count >= change_count or stop_requested.is_set()
         for log in [*logs]:
-            if churn.change_count >= change_count or log.has_missed_goal:
+            if is_finished or log.has_missed_goal:
                 rows += log.rows(churn.change_count)
                 logs.remove(log)
                 log.program.stop()
@@ -125,7 +130,7 @@ def main() -> None:
     options = parser.parse_args()
     if not 1 <= options.changes <= 1_000_000:
         parser.error("--changes must be between 1 and 1000000")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    signal.signal(signal.SIGTERM, lambda *_: stop_requested.set())
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
     selected = [cls for name, cls in classes_by_name.items() if options.only in (None, name)]
