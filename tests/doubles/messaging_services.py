@@ -251,9 +251,11 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def running_services(directory: Path) -> Iterator[MessagingServices]:
-    """Serve the doubles on loopback. The CA's file is below ``directory``."""
-    services = MessagingServices(Authority(directory / "messaging-ca"))
+def running_services(
+    directory: Path, authority: Authority | None = None
+) -> Iterator[MessagingServices]:
+    """Serve the doubles on loopback. Without ``authority``, create one below ``directory``."""
+    services = MessagingServices(authority or Authority(directory / "messaging-ca"))
     server = ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
     server.services = services
     with serve_in_thread(server) as port:

@@ -6,7 +6,6 @@ import email
 import email.policy
 import io
 import json
-import re
 import sys
 import threading
 from collections.abc import Callable
@@ -33,11 +32,7 @@ MESSAGE = {
 
 
 def run_script(script_name: str, **fields: object) -> None:
-    if script_name == "slack":
-        page = (ROOT / "docs/operations/alerting.md").read_text()
-        (source,) = re.findall(r"### Slack\n.*?```python\n(.*?)```", page, re.DOTALL)
-    else:
-        source = (ROOT / "docs/deploy/notify" / script_name).read_text()
+    source = (ROOT / "docs/deploy/notify" / script_name).read_text()
     with patch.object(sys, "stdin", io.StringIO(json.dumps(MESSAGE | fields))):
         exec(source, {})
 
@@ -94,19 +89,6 @@ def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
     )
 
 
-def test_slack_gets_foreign_text_without_formatting() -> None:
-    (body,) = map(json.loads, capture_posted_bodies("slack", text=UNTRUSTED_TEXT))
-    assert "<" not in body["text"]
-    assert (body["mrkdwn"], body["unfurl_links"], body["unfurl_media"]) == (False, False, False)
-
-
-@pytest.mark.parametrize("text", ["&" * 50_000, "ab" + "<" * 1000, "x" * 4001])
-def test_slack_text_is_shortened_to_4000_characters(text: str) -> None:
-    (body,) = map(json.loads, capture_posted_bodies("slack", text=text))
-    assert 3900 < len(body["text"]) <= 4000
-    assert re.fullmatch(r"(\w|&\w+;)+\n\(shortened; see dnslbctl status\)", body["text"])
-
-
 @pytest.mark.slow
 def test_pagerduty_event_is_shortened_to_512_kb() -> None:
     (body,) = capture_posted_bodies("pagerduty", text=HUGE_TEXT, summary=HUGE_TEXT)
@@ -149,7 +131,7 @@ def test_pagerduty_failure_fails_the_command() -> None:
 
 @pytest.mark.parametrize(
     ("script", "request_count"),
-    [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)],
+    [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1)],
 )
 def test_failover_event_reaches_a_chat_but_no_pager(script: str, request_count: int) -> None:
     assert len(capture_posted_bodies(script, state="event", severity="info")) == request_count

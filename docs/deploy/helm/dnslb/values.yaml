@@ -39,7 +39,8 @@ config: |
   [lb]
   "www.example.org" = ["https://192.0.2.1:443", "https://192.0.2.2:443"]
 
-# An existing Secret with provider credentials, mounted at /etc/dnslb/provider. Empty: none.
+# An existing Secret with provider credentials and the URLs of alert receivers, mounted at
+# /etc/dnslb/provider. Empty: none.
 providerSecret: dnslb-provider
 # Fail the installation if a Secret is missing. Set to false if the Secrets are created at the same
 # time as the release.
