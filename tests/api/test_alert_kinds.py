@@ -24,9 +24,8 @@ PAGE_HEADER = """# Alerts
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-Search this page for the alert's title, such as "unstable leadership", or for its kind, which
-`dnslbctl status` shows in brackets. Each alert also names what is affected, and has its own next
-step.
+Search this page for the alert's title, such as "unstable leadership", or for its kind, such as
+`raft-slow`. In `dnslbctl status`, each alert also names what is affected, and its next step.
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
 [notices](#notices). If one alert causes another, you are notified only of the cause, so fix that

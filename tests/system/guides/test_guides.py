@@ -125,28 +125,50 @@ def test_tutorial_shows_the_output_of_its_commands(
     make_network: MakeNetwork, tmp_path: Path
 ) -> None:
     page = "docs/getting-started.md"
-    steps = [step for step in code_blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
+    status_output, why_output, incidents_output = code_blocks(page, "text")
     user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, make_network("host").hosts["host"])
+
+    def step_with(text: str) -> str:
+        (step,) = (step for step in code_blocks(page, "sh") if text in step)
+        return step
+
+    def expect_output(step: str, sample: str) -> None:
+        *setup_commands, command = step.splitlines()
+        setup_output = user.run_step("\n".join(setup_commands))
+        for has_time_left in poll_attempts(WAIT_TIMEOUT_S):
+            output = setup_output + user.run_step(command)
+            if re.fullmatch(output_pattern(sample), output):
+                break
+            assert has_time_left, output
+
+    def held_ids() -> list[str]:
+        changes = Client(str(user.socket_path), WAIT_TIMEOUT_S).get("/changes").value
+        return [change["id"] for change in changes if change["state"] == "held"]
+
     try:
         user.wait_for_octets(1, 2)
-        for step, expected_output in zip(steps, code_blocks(page, "text"), strict=True):
-            *setup_commands, command = step.splitlines()
-            setup_output = user.run_step("\n".join(setup_commands))
-            for has_time_left in poll_attempts(WAIT_TIMEOUT_S):
-                output = setup_output + user.run_step(command)
-                if re.fullmatch(output_pattern(expected_output), output):
-                    break
-                assert has_time_left, output
+        expect_output(step_with("dnslbctl status"), status_output)
+        expect_output(step_with("dnslbctl why"), why_output)
+        user.run_step(next(step for step in code_blocks(page, "sh") if step.startswith("python3")))
+        user.wait_for_octets(1, 2)
+        user.run_step(step_with("echo 'api"))
+        wait_until(lambda: bool(held_ids()))
+        user.run_step(step_with("approve ID").replace("approve ID", f"approve {held_ids()[0]}"))
+        user.run_step(step_with("[notify]"))
+        user.run_step(step_with("kill $(cat web1.pid web2.pid)"))
+        wait_until(lambda: '"severity":"critical"' in read_if_exists(user.cwd / "alerts.json"))
+        expect_output(step_with("dnslbctl incidents"), incidents_output)
     finally:
         user.close()
 
 
 def output_pattern(sample: str) -> str:
-    """Return a pattern for an excerpt of output, whatever the host name, times and durations."""
-    volatile_pattern = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
+    """Return a pattern for an excerpt of output, whatever the host name, ids and times."""
+    volatile_pattern = r"(^\.\.\.\n|laptop|[0-9a-f]{16}|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b| {2,})"
     parts = re.split(volatile_pattern, sample, flags=re.MULTILINE)
+    patterns = {"...\n": r"(?:.*\n)*", "": " +"}
     return "".join(
-        r"(?:.*\n)*" if part == "...\n" else ".+" if index % 2 else re.escape(part)
+        patterns.get(part.strip(" "), ".+") if index % 2 else re.escape(part)
         for index, part in enumerate(parts)
     )
 
