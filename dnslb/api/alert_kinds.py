@@ -306,8 +306,7 @@ class Kind(StrEnum):
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL + WARNING, "name",
         "A name has no healthy endpoint. By default, its addresses stay in DNS; `when-all-down` "
-        "selects another behaviour. For a declared name that has never been in service, this is "
-        "only a warning.",
+        "selects another behaviour.",
         "Fix a server. If a healthy server is drained, return it with `dnslbctl clear ADDRESS`.",
         causes=(OUTAGE,), topic="health")
     FAMILY_DOWN = Entry("family-down", "address family down", WARNING, "name",
@@ -411,8 +410,8 @@ class Kind(StrEnum):
     HELD_WILDCARD = Entry("held-wildcard", "wildcard conflict", WARNING, "change",
         "A wildcard currently answers for a new name. Creating the name would stop those answers, "
         "for all record types and for the names below it, so the change is waiting for approval.",
-        "Review the change with `dnslbctl changes`. Apply it with `dnslbctl approve ID`, or "
-        "reject it with `dnslbctl drop ID`.",
+        "First add records for anything that still needs the wildcard. Then review the change with "
+        "`dnslbctl changes`, and apply it with `dnslbctl approve ID`.",
         stops_failover=True, event="held", needs_approval=True)
     HELD_DELETION = Entry("held-deletion", "deletion held", WARNING, "change",
         "More than half of the names of a `[discover]` table disappeared within `delete-after`, "

@@ -28,8 +28,9 @@ Search this page for the alert's title, such as "unstable leadership", or for it
 `raft-slow`. In `dnslbctl status`, each alert also names what is affected, and its next step.
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
-[notices](#notices). If one alert causes another, you are notified only of the cause, so fix that
-first.
+[notices](#notices). If one alert causes others, you get one notification for all of them. Fix the
+cause first. For a name that a team has declared but that has never been in service, alerts are
+warnings at most.
 
 In the commands below, `FILE` is dnslb's configuration, `NAME` is a load balancer, and `SERVER` is
 an authoritative name server of the zone.
@@ -57,23 +58,22 @@ def render_title(kind: Kind) -> str:
 
 def render_critical_index() -> str:
     lines = ["## Critical alerts by title", ""]
-    for title, kind in sorted((alert_title(kind, "critical"), kind) for kind in CRITICAL_KINDS):
-        lines.append(f"- [{title}](#{kind}) (`{kind}`)")
-    return "\n".join(lines) + "\n"
+    links = [f"- [{alert_title(kind, 'critical')}](#{kind}) (`{kind}`)" for kind in CRITICAL_KINDS]
+    return "\n".join([*lines, *sorted(links, key=str.lower), ""])
 
 
 def render_runbook(kind: Kind, runbook: dict[str, str]) -> str:
     """Return the kind's section, with the anchor that notifications and alerting rules link to."""
     entry = kind.entry
     text = {key: Template(value).substitute(SHARED_SENTENCES) for key, value in runbook.items()}
-    fix = " ".join(filter(None, (entry.action, text.get("then"))))
+    action = " ".join(filter(None, (entry.action, text.get("then"))))
     return (
         f'### <a id="{kind}"></a>{render_title(kind)}: `{kind}`\n\n'
         f"{entry.meaning}\n\n"
-        f"- **Severity:** {' or '.join(entry.severities)}\n"
+        f"- **Severity:** {', '.join(entry.severities)}\n"
         f"- **Effect on clients:** {text['impact']}\n"
         f"- **Confirm:** {text['confirm']}\n"
-        f"- **Fix:** {fix}\n"
+        f"- **What to do:** {action}\n"
     )
 
 
