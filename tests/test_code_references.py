@@ -30,7 +30,7 @@ EXTERNAL_NAMES = {
     *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
     *("ListHostedZones", "ListResourceRecordSets", "ChangeResourceRecordSets"),  # Route 53
     *("ListHealthChecks", "GetHostedZone", "Weight"),
-    *("Age", "DataTable", "Host", "Ready", "ReadWritePaths", "YamlProvider"),
+    *("Age", "DataTable", "Host", "PySocks", "Ready", "ReadWritePaths", "YamlProvider"),
     *("dnslb/path", "Gslb"),  # a Kubernetes annotation, and k8gb's resource
 }
 """Names that look like classes or paths, but belong to other software."""

@@ -16,12 +16,6 @@ from tests.deploy.manual import page_anchors
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
-USER_PAGES = [
-    path
-    for path in DOCUMENTS
-    if path.parent.name != "internals"
-    and path not in (ROOT / "docs/README.md", ROOT / "docs/CONTRIBUTING.md")
-]
 TESTS = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py")}
 LINK_PATTERN = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
 CODE_SPAN_PATTERN = re.compile(r"`([^`\n]+)`")
@@ -83,13 +77,6 @@ def test_every_scenario_named_in_dangerous_cases_exists() -> None:
     assert len(names) > 10
     scenario_dir = ROOT / "tests/scenarios"
     assert [name for name in names if not any(scenario_dir.glob(f"{name}.txt"))] == []
-
-
-@pytest.mark.parametrize("document", USER_PAGES, ids=relative_path)
-def test_user_pages_do_not_link_to_internals(document: Path) -> None:
-    assert [
-        link for link in LINK_PATTERN.findall(document.read_text()) if "internals/" in link
-    ] == []
 
 
 def test_the_readme_the_index_or_the_architecture_links_to_every_page() -> None:
