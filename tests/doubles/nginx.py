@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.patience import poll_attempts
 from tests.programs import require_program
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import free_port
 
 _TEMP_PATH_KINDS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -20,7 +21,9 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def running_nginx(directory: Path, http_block: str) -> Iterator[subprocess.Popen[bytes]]:
+def running_nginx(
+    directory: Path, http_block: str, netns: NetNamespace = HOST_NETNS
+) -> Iterator[subprocess.Popen[bytes]]:
     """Run nginx with ``http_block`` as the content of its http block, and wait until it listens.
 
     Relative paths refer to ``directory``, which also gets access.log and error.log. Skips the test
@@ -34,7 +37,8 @@ def running_nginx(directory: Path, http_block: str) -> Iterator[subprocess.Popen
         f"http {{ access_log access.log; {temp_directives}\n{http_block}\n}}\n"
     )
     pid_file.unlink(missing_ok=True)
-    with subprocess.Popen([program, "-p", directory, "-e", log, "-c", config]) as process:
+    command = [*netns.command, program, "-p", directory, "-e", log, "-c", config]
+    with subprocess.Popen(command) as process:
         try:
             for _ in poll_attempts():
                 assert process.poll() is None, log.read_text()

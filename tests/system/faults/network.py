@@ -87,6 +87,11 @@ class Network:
                 f"route add default via {gateway}",
             )
 
+    def add_address(self, host: str, address: str) -> None:
+        """Give a host a further address, at which the others can reach it."""
+        _run_ip(self.hosts[host], f"address add {address}/32 dev lo")
+        _run_ip(self._router, f"route add {address}/32 via {self.hosts[host].address}")
+
     def _start_netns_holder(self) -> int:
         """A process that keeps a namespace until we are gone; its id."""
         holder = subprocess.Popen(
