@@ -192,7 +192,7 @@ class AlertOracle:
             return NEVER
         start_time = max(certain_at, timer.started_at, self._monitored_from(copy))
         wait_s = min(LEADER_WAIT_S_MAX, timer.waited_s + max(0, wait_end - max(now, start_time)))
-        due_at = start_time + limit_s + wait_s
+        due_at = oracle.expectations.downtime.after_total(start_time, limit_s + wait_s)
         if timer.reported_at < NEVER:  # Row: "the leader stops while the alert is firing".
             due_at = max(due_at, oracle.leader_replaced_at)
         return due_at
@@ -461,6 +461,8 @@ class AlertOracle:
 
     def is_alert_justified(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
+        if alert["kind"] == "unstable":
+            return True  # `RecurrenceOracle` judges it.
         if alert["kind"] == "crash-loop":
             slack_s = SLACK_S + self._oracle.extra_tolerance_s
             return alert["subject"] in self._truth.crash_loops.members(slack_s)

@@ -32,7 +32,7 @@ OUTAGE_S = 2
 """How long an object is missing, or the checks are inconclusive."""
 _OUTSIDE_ACTIONS = frozenset(
     ("wait", "fail", "fail_others", "recover", "break", "glitch", "refuse", "freeze", "repair")
-) | {"receiver", "agent_fault", "agents_recover"}
+) | {"receiver", "agent_fault", "agents_recover", "drop_requests", "overload"}
 """The steps that happen to dnslb. In all others, somebody acts on it or on its configuration."""
 
 

@@ -8,7 +8,6 @@
 
 from __future__ import annotations
 
-import copy as copying
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -91,14 +90,6 @@ class DrainOracle:
         other_entries = self._other_entries(balancer, override)
         return sum(self._usable_from(balancer, entry) < cutoff_at for entry in other_entries)
 
-    def _count_passing(self, balancer: Balancer, override: Override) -> int:
-        """Count the other addresses that are known to be healthy, which a force-up is not."""
-        entries = [copying.copy(entry) for entry in self._other_entries(balancer, override)]
-        for entry in entries:
-            if entry.override_kind == "force-up":
-                entry.override_kind = ""
-        return sum(self._usable_from(balancer, entry) < self._truth.now() for entry in entries)
-
     def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff_at: float) -> bool:
         """Return whether all other addresses have certainly been down or removed ``cutoff_at``."""
         return all(
@@ -167,7 +158,8 @@ class DrainOracle:
     def may_refuse(self, override: Override) -> bool:
         """Return whether a drain may leave a name with too few healthy addresses."""
         return override.kind == "drain" and any(
-            self._count_passing(balancer, override) < max(balancer.name.min_published, 1)
+            self._count_alternatives(balancer, override, self._truth.now())
+            < max(balancer.name.min_published, 1)
             for balancer in self._truth.balancers_by_name.values()
             if any(
                 override.covers(balancer, entry) for entry in balancer.entries_by_server.values()

@@ -1,6 +1,6 @@
 """Follows the warnings about degraded names, which must keep their id in an outage.
 
-That is the first half of rule 4 in `docs/operations/alerting.md`.
+That is the first half of rule 4 in `docs/internals/notifications.md`.
 """
 
 from __future__ import annotations
@@ -23,17 +23,8 @@ class Escalations:
         self._truth = truth
         self._open_warnings_by_id: dict[str, _Warning] = {}
 
-    def check(
-        self,
-        message: Mapping[str, Any],
-        sent_at: float,
-        undisturbed_from: float,
-        own_ids_from: float,
-    ) -> None:
-        """Judge a message by the warnings that were sent from ``undisturbed_from`` on.
-
-        An outage that is sent before ``own_ids_from`` may have the id that all members share.
-        """
+    def check(self, message: Mapping[str, Any], sent_at: float, undisturbed_from: float) -> None:
+        """Judge a message by the warnings that were sent from ``undisturbed_from`` on."""
         warnings_by_id = self._open_warnings_by_id
         earlier = warnings_by_id.pop(message["id"], None)
         if message["state"] == "resolved":
@@ -43,7 +34,7 @@ class Escalations:
         name = title.partition(" (")[2].removesuffix(")").rpartition(" in ")[2]
         if message["severity"] == "critical":
             is_new_outage = earlier is None and title.startswith("outage ")
-            if is_new_outage and sent_at >= own_ids_from and not message["worsened"]:
+            if is_new_outage and not message["worsened"]:
                 self._require_no_open_warning(name, title, undisturbed_from)
             return
         if earlier is None:
@@ -74,5 +65,5 @@ class Escalations:
         """Return whether no other server can be a further cause of a name's warning."""
         balancer = self._truth.balancers_by_name.get(name)
         servers = self._truth.servers.items()
-        failed = {number for number, s in servers if s.state != "up" or s.states_seen_by_agents}
+        failed = {number for number, s in servers if s.is_impaired}
         return balancer is not None and failed <= {e.server for e in balancer.listed_entries}

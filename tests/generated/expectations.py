@@ -242,7 +242,7 @@ class ExpectationModel:
     def _timed_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the guarantee's deadline for the entry has certainly begun."""
         detected_at = balancer.blind_spots.detected_at(*self._failure_of(balancer, entry))
-        return detected_at + balancer.name.down_after
+        return self.downtime.after_total(detected_at, balancer.name.down_after)
 
     def _failure_of(self, balancer: Balancer, entry: ServerEntry) -> tuple[float, float]:
         """Return since when an entry's checks fail, and how long a majority against it may take."""
@@ -318,7 +318,9 @@ class ExpectationModel:
         ]
         return max(removed_at + lag_s, *known_times)
 
-    def usable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+    def usable_from(
+        self, balancer: Balancer, entry: ServerEntry, *, is_damped: bool = True
+    ) -> float:
         override_kind = entry.override_kind
         if not entry.is_listed or (
             override_kind != "force-up" and (override_kind or entry.is_cordoned)
@@ -339,7 +341,7 @@ class ExpectationModel:
         first_check_at += detection_s if balancer.uses_auto_check else 2
         recovered_at = max(server.changed_at, server.damped_from)
         detected_at = max(recovered_at + detection_s, first_check_at, changed_at + 3)
-        damping_s = flap_damping_s(server.failure_count)
+        damping_s = flap_damping_s(server.failure_count) if is_damped else UP_AFTER_S
         return balancer.blind_spots.end_of_up_after(detected_at, damping_s)
 
     def _no_majority_from(self, balancer: Balancer, entry: ServerEntry) -> float:
@@ -367,6 +369,17 @@ class ExpectationModel:
         unusable_from_by_value = {
             entry.value: self.unusable_from(balancer, entry) for entry in entries
         }
+        # Flap damping never causes an outage. Row: "the only alternative waits for `up-after`".
+        survivors = [entry for entry in entries if unusable_from_by_value[entry.value] == NEVER]
+        if len(survivors) == 1:
+            (survivor,) = survivors
+            needed_from = max(
+                self.usable_from(balancer, survivor, is_damped=False),
+                *(unusable_from_by_value[e.value] for e in entries if e is not survivor),
+                LONG_AGO,
+            )
+            damped_from = usable_from_by_value[survivor.value]
+            usable_from_by_value[survivor.value] = min(damped_from, needed_from)
         bounds = PublicationBounds(usable_from=min(usable_from_by_value.values()))
         known_times = (
             min(usable_from_by_value[value], unusable_from_by_value[value])

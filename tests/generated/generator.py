@@ -13,6 +13,7 @@ from dataclasses import replace
 from tests.generated.scenario import (
     ANCHOR_SERVER,
     AUTO_CHECKS,
+    HTTP_CHECKS,
     SOURCES_WITH_SITES,
     TEAMS,
     Name,
@@ -95,6 +96,9 @@ NAME_SOURCE_WEIGHTS = {"ingress": 3, "route": 2, "targets": 2, "mixed": 3}
 DISTURBED_SHARE = 0.5
 """The share of scenarios with a recurring disturbance."""
 PERIOD_S_MIN, PERIOD_S_MAX = 2, 60
+HALF_WORKING_NAMES_MAX = 11
+"""With every sixth seed, a scenario up to this size has servers that half work as its theme."""
+HALF_WORKING_THEME_WEIGHTS = {"overloaded": 3, "failing_requests": 6, "crashing": 2}
 LEASE_S_WEIGHTS = {0: 3, 5: 1, 15: 1}
 """How a cluster elects its leader: with Raft (0), or with a Kubernetes Lease of this duration."""
 PROVIDER_ACTIONS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "seize")
@@ -174,7 +178,7 @@ class _ScenarioGenerator:
         slow_share = self.weighted_choice({0: 3, 0.5: 1})
         server_ids = range(1, len(self.servers) + 4)
         has_exec = "exec" in (self.provider, self.second_provider)
-        return Scenario(
+        scenario = Scenario(
             self.seed,
             (*self.names, *self.rival_names),
             tuple(self.make_steps()),
@@ -200,6 +204,9 @@ class _ScenarioGenerator:
             lease_s=self.lease_s,
             awaits_resolution=self.chance(0.5 if self.member_count == 1 else 0.25),
         )
+        if self.seed % 6 == 4 and len(scenario.names) <= HALF_WORKING_NAMES_MAX:
+            return replace(scenario, steps=tuple(self.half_working_steps(scenario)))
+        return scenario
 
     # ---------------------------------------------------------------------------------- names
 
@@ -686,6 +693,48 @@ class _ScenarioGenerator:
             yield Step("start", wait=0)
             yield Step("recover", failure_step.server)
         yield Step("repair")
+
+    # ------------------------------------------------------------------- servers that half work
+
+    def half_working_steps(self, scenario: Scenario) -> Iterator[Step]:
+        """Replace a scenario's steps, but keep its recurring disturbance."""
+        yield Step("start", wait=15)
+        yield from (step for step in scenario.steps if step.action == "disturb")
+        name = self.name()
+        theme_weights = dict(HALF_WORKING_THEME_WEIGHTS)
+        if name.check not in HTTP_CHECKS:
+            del theme_weights["failing_requests"]
+        yield from getattr(self, self.weighted_choice(theme_weights))(name)
+
+    def overloaded(self, name: Name) -> Iterator[Step]:
+        """Fail one server, whose share the others cannot carry."""
+        server = self.pick_server(name)
+        fault = self.weighted_choice({"error": 2 * (name.check in HTTP_CHECKS), "timeout": 1})
+        yield Step("overload", server, name.fqdn, fault, 0, period=self.random.choice([1, 5, 10]))
+        yield Step("fail", server, how="refused", wait=130)
+
+    def failing_requests(self, name: Name) -> Iterator[Step]:
+        """Fail a share of one server's requests: until that is reported, or at an ordinary rate."""
+        percent = self.weighted_choice({1: 0.5, 2: 1, 30: 3, 50: 1})
+        server = self.pick_server(name)
+        yield Step("drop_requests", server, how=str(percent), wait=None if percent > 2 else 120)
+        if self.chance(0.5):
+            yield from self.others_fail(name, server)
+
+    def crashing(self, name: Name) -> Iterator[Step]:
+        """Let a server leave and return until flap damping delays it, and then fail the others."""
+        server = self.pick_server(name)
+        for wait_s in [None] * self.random.randint(2, 4) + [5]:
+            yield Step(
+                "fail", server, how="refused", wait=name.down_after + (name.interval or 1) + 2
+            )
+            yield Step("recover", server, wait=wait_s)
+        yield from self.others_fail(name, server)
+
+    def others_fail(self, name: Name, server: int) -> Iterator[Step]:
+        others = [other for other in (*name.servers, *name.standby) if other != server]
+        yield from (Step("fail", other, how="refused", wait=0) for other in others)
+        yield Step("wait", wait=name.down_after + 25)
 
     # ------------------------------------------------------------------------ discovered names
 

@@ -7,9 +7,11 @@ are seconds since the scenario began.
 from __future__ import annotations
 
 import math
+import random
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from fractions import Fraction
 from functools import cache
 from typing import Any, NamedTuple
 
@@ -26,6 +28,7 @@ from tests.generated.scenario import (
 )
 
 LONG_AGO, NEVER = -math.inf, math.inf
+ORDINARY_ERROR_PERCENT = 2
 
 
 @dataclass
@@ -43,6 +46,15 @@ class ServerHealth:
     """Whether a majority has voted it down, and none has voted it up since."""
     down_until: float = LONG_AGO
     """When a majority may last have voted it down."""
+    error_percent: int = 0
+    """The share of its requests that fail while it is up."""
+    onset_count: int = 0
+    """How often it has begun to fail for any agent, apart from ordinary errors."""
+
+    @property
+    def is_impaired(self) -> bool:
+        """Whether any check of it may fail."""
+        return self.state != "up" or bool(self.states_seen_by_agents or self.error_percent)
 
     @property
     def times_out(self) -> bool:
@@ -152,6 +164,11 @@ class LoggedAlert(NamedTuple):
     """Its subject; for a held change, whose id varies, the name."""
     part_of: str
     sentence: str
+    at: float
+
+    @property
+    def is_critical(self) -> bool:
+        return self.severity == "critical"
 
 
 class GroundTruth:
@@ -203,6 +220,8 @@ class GroundTruth:
         """The discovered names that the other team has copied into an Ingress of its own."""
         self.check_requests: set[tuple[str | None, str]] = set()
         """The Host header and the path of every check so far."""
+        self._random = random.Random(f"requests {scenario.seed}")
+        self._outcomes_by_client: dict[tuple[object, ...], list[bool]] = {}
         for name in scenario.names:
             if not name.later:
                 self.add_name(name)
@@ -299,6 +318,27 @@ class GroundTruth:
         if server_id == ANCHOR_SERVER:
             self.update_agent_views()
 
+    def drops_request(self, server_id: int, client: object) -> bool:
+        """Decide whether a request fails. Each client gets the error rate exactly, over time.
+
+        To the oracles, a failed request is a failure that ends at once: it allows a withdrawal and
+        flap damping, but demands neither.
+        """
+        server = self.servers[server_id]
+        if not server.error_percent:
+            return False
+        key = (server_id, server.error_percent, client)
+        if not self._outcomes_by_client.get(key):
+            failed, total = Fraction(server.error_percent, 100).as_integer_ratio()
+            outcomes = self._random.sample([True, False], total, counts=[failed, total - failed])
+            self._outcomes_by_client[key] = outcomes
+        if not self._outcomes_by_client[key].pop():
+            return False
+        server.changed_at = server.down_until = self.now()
+        server.failure_count += 1
+        server.onset_count += server.error_percent > ORDINARY_ERROR_PERCENT
+        return True
+
     def update_agent_views(self) -> None:
         """Apply a change of the agents' faults, or of the outdated names, to every server."""
         for server_id in {
@@ -311,9 +351,13 @@ class GroundTruth:
     def _update_server(self, server_id: int, state: str) -> None:
         server, old_results = self.servers[server_id], self._majority_results(server_id)
         has_changed, had_dissent = state != server.state, "timeout" in server.states_seen_by_agents
+        old_views = server.states_seen_by_agents or (server.state,) * len(self.scenario.agent_ids)
         server.state = state
         agent_views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
         server.states_seen_by_agents = () if {*agent_views} == {state} else agent_views
+        server.onset_count += any(
+            new not in (old, "up", "") for old, new in zip(old_views, agent_views, strict=True)
+        )
         results = self._majority_results(server_id)
         server.has_failed = False in results or (server.has_failed and not all(results))
         # The vote of an agent that has just stopped still counts for a while.

@@ -137,6 +137,9 @@ class FakeCheckBackend:
         server_state = self._truth.state_seen_by(self._agent, server)
         if self._truth.are_agents_lost:
             server_state = "unroutable"
+        is_request = server_state == "up" and monitor.protocol in ("http", "https")
+        if is_request and self._truth.drops_request(server, (self._agent, monitor)):
+            server_state = "error"
         is_passing = check_result(monitor.protocol, server_state)
         check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(server_state)
         delay_s = (

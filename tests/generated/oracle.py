@@ -440,7 +440,11 @@ class Oracle:
         now = self.ground_truth.now()
         history = self.history(copy)
         blind_from, blind_until = copy.balancer.blind_spots.all.latest
-        is_blind = blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until
+        if not self.is_running:  # The guarantee does not count this time.
+            return
+        downtime = self.expectations.downtime
+        blind_limit = downtime.after_total(blind_from, UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S)
+        is_blind = blind_limit < now < blind_until
         if is_blind or self._has_unconfirmed_failure(copy, published_values):
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
         # The guarantee counts an address as published while its RRset is neither read nor stored.

@@ -6,6 +6,7 @@ Run it in a process of its own: `python -m tests.generated.page_mutations`.
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest import mock
 
@@ -38,6 +39,7 @@ SCENARIO = Scenario(
     awaits_resolution=True,
 )
 """Two outages that overlap, with a failed delivery and a restart."""
+CALM_SCENARIO = replace(SCENARIO, steps=tuple(s for s in SCENARIO.steps if s.how != "error"))
 _FLAP = (Step("fail", 1, how="refused", wait=25), Step("recover", 1, wait=45))
 FLAPPING_SCENARIO = Scenario(
     1,
@@ -193,11 +195,13 @@ MUTATIONS = {
         Backoff(initial_s=300, max_s=300),
         "silent: no page",
     ),
+    "an incident resolves at once": _EARLY_RESOLUTION,
+    "an incident resolves late": _LATE_RESOLUTION,
+}
+CALM_MUTATIONS = {
     "a new cause joins any open incident": Mutation(
         f"{_LOG}._group_with_evidence", _any_open_incident, "silent: no page"
     ),
-    "an incident resolves at once": _EARLY_RESOLUTION,
-    "an incident resolves late": _LATE_RESOLUTION,
     "a restart forgets the incidents": Mutation(
         f"{_NOTIFY}.notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
     ),
@@ -214,7 +218,7 @@ WORSENING_MUTATIONS = {
         f"{_LOG}._update_group", _update_group_with(affects_clients=True), "has not said so"
     ),
     "an impact on clients is sent repeatedly": Mutation(
-        f"{_LOG}._update_group", _update_group_with(affects_clients=False), "is no worse"
+        f"{_LOG}._update_group", _update_group_with(affects_clients=False), "in one minute"
     ),
 }
 ESCALATING_MUTATIONS = {
@@ -257,6 +261,7 @@ def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]
 if __name__ == "__main__":
     sys.exit(
         count_undetected(SCENARIO, MUTATIONS)
+        + count_undetected(CALM_SCENARIO, CALM_MUTATIONS)
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
         + count_undetected(ESCALATING_SCENARIO, ESCALATING_MUTATIONS)

@@ -975,4 +975,36 @@ REGRESSION_SCENARIOS = {
         provider="route53",
         ipv6=(2,),
     ),
+    "repeated total outages never page": Scenario(
+        1,
+        www_names(1, 2, 3, check="http"),
+        (START_STEP, Step("overload", 3, WWW, "error", 0, period=1), fail(3, 130)),
+    ),
+    "flap damping keeps the only working server out": Scenario(
+        1,
+        www_names(1, standby=(2,)),
+        (
+            START_STEP,
+            *(fail(1, 3), Step("recover", 1)) * 4,
+            fail(1, 3),
+            Step("recover", 1, wait=5),
+            fail(2, 25),
+        ),
+    ),
+    "a server that fails 30% of its requests is called healthy": Scenario(
+        1,
+        www_names(1, 2, check="bare"),
+        (Step("start", wait=15), Step("drop_requests", 2, how="30")),
+    ),
+    "a reboot pages for a remembered failure": Scenario(
+        1,
+        www_names(1, 2, down_after=20),
+        (START_STEP, fail(2, 8), Step("stop", how="term", wait=90), Step("start", wait=15)),
+    ),
+    "a page stays open while a warning remains": Scenario(
+        1,
+        www_names(1, 2),
+        (START_STEP, fail(1, 0), fail(2, 20), Step("recover", 1, wait=130)),
+        warns_below=True,
+    ),
 }

@@ -40,7 +40,7 @@ from tests.generated.scenario import AUTO_CHECKS, Provider, Scenario, internal_a
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
 _LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
 _PROVIDER_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
-_SIMULATION_ONLY_STEPS = (*_PROVIDER_STEPS, "agent_fault", "disturb")
+_SIMULATION_ONLY_STEPS = (*_PROVIDER_STEPS, "agent_fault", "disturb", "drop_requests")
 _SOURCE_SUBSTITUTES = {"static": "static", "table": "table"}
 _FAULT_SUBSTITUTES = {
     "timeout": "refused",

@@ -1,4 +1,4 @@
-"""When a page may and must resolve, by rule 3 in `docs/operations/alerting.md`.
+"""When a page may and must resolve, by rule 3 in `docs/internals/notifications.md`.
 
 The earliest time follows from the simulated world alone: a name that is down stays in its page
 until a server may have recovered, plus a quiet time that doubles with each certain return. The
@@ -10,11 +10,12 @@ For rule 4, it also knows when each name may last have affected clients.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ServerEntry
+from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ProviderFaults, ServerEntry
 from tests.generated.oracle import Oracle, Violation
+from tests.generated.scenario import Provider
 
 RESOLVE_S, DOUBLINGS_MAX, RETURN_WINDOW_S = 60, 3, 600
 """The limits in the manual."""
@@ -24,7 +25,6 @@ STORE_S = 15
 """The time in which a leader has stored a change of its incidents."""
 _LOGGED_NAMES_MAX = 15
 """With more names, the log's rate limit may hide a return."""
-_JOINING_WARNINGS = ("degraded", "family-down", "site-down", "zone-error", "zone-unknown")
 
 
 @dataclass
@@ -58,11 +58,23 @@ class RecoveryModel:
         """When dnslb may last have seen a failed or drained address in each name."""
         self.unsettled_at = LONG_AGO
         """When the leader last changed or may have lost its lease."""
+        self.leader_change_times: list[float] = [LONG_AGO]
+        """When the statuses showed another leader, or none."""
+        self.member_absent_at = LONG_AGO
+        """When a member was last stopped or isolated."""
 
-    def update(self, leader_changed_at: float) -> None:
+    @property
+    def disturbed_at(self) -> float:
+        """Since when all members have been running under one leader."""
+        return max(self.unsettled_at, self.member_absent_at)
+
+    def update(self, running_count: int) -> None:
         """Follow the world. Call this each second and after a step."""
         oracle = self._oracle
         now = self._truth.now()
+        if running_count < self._truth.scenario.members:
+            self.member_absent_at = now
+        leader_changed_at = self.leader_change_times[-1]
         elected_at = oracle.expectations.ready_from if oracle.is_running else now
         times = (leader_changed_at, elected_at, oracle.handed_over_at, oracle.lease_lapsed_until)
         was_unsettled_at = self.unsettled_at
@@ -94,7 +106,7 @@ class RecoveryModel:
     def _may_be_unusable(self, entry: ServerEntry) -> bool:
         """Return whether an address is drained, or fails for at least one agent."""
         truth = self._truth
-        if entry.override_kind or entry.is_cordoned:
+        if entry.override_kind or entry.is_cordoned or truth.servers[entry.server].error_percent:
             return True
         if not entry.is_listed and truth.servers[entry.server].failure_count:
             return True  # No check may show its recovery.
@@ -196,9 +208,26 @@ class RecoveryModel:
     def is_certainly_down(self, fqdn: str) -> bool:
         return not self._may_be_up(fqdn) and self._is_certain(fqdn, is_up=False)
 
-    def may_be_unknown(self, fqdn: str) -> bool:
-        """Return whether dnslb may see a name as neither healthy nor down."""
-        return not (self._is_certain(fqdn, is_up=True) or self.is_certainly_down(fqdn))
+    def may_have_unread_zone(self, providers: Collection[Provider]) -> bool:
+        """Return whether the leader may be unable to read a zone at one of these providers."""
+        truth = self._truth
+        oracle = self._oracle
+        return any(truth.faults_by_provider[p] != ProviderFaults() for p in providers) or any(
+            oracle.writable_from(copy, is_urgent=False) > truth.now()
+            or (
+                copy.provider in providers
+                and oracle.obstacle_tracker.exemptions_by_copy[copy].blocked_until > truth.now()
+                and oracle.obstacle_tracker.justifies_alert("zone-error", [copy])
+            )
+            for copy in truth.copies_by_key.values()
+        )
+
+    def has_failed_server(self, fqdns: set[str]) -> bool:
+        balancers = self._truth.balancers_by_name
+        servers = (
+            s for fqdn in fqdns & balancers.keys() for s in balancers[fqdn].entries_by_server
+        )
+        return any(self._truth.servers[server].is_impaired for server in servers)
 
     def is_health_known(self, fqdns: Iterable[str]) -> bool:
         """Return whether dnslb certainly knows the health of every address of these names."""
@@ -225,7 +254,7 @@ class RecoveryModel:
         if len(truth.copies_by_key) > _LOGGED_NAMES_MAX or self._oracle.extra_tolerance_s:
             return RESOLVE_S * 2**DOUBLINGS_MAX
         logged = [alert for alert in truth.logged_alerts if alert.kind != "outage"]
-        kinds = {*_JOINING_WARNINGS, *(a.kind for a in logged if a.severity == "critical")}
+        kinds = {alert.kind for alert in logged if alert.is_critical}
         counts = Counter((a.member, a.kind, a.topic) for a in logged if a.kind in kinds)
         returns = Counter[tuple[str, str]]()
         for (_, kind, topic), count in counts.items():

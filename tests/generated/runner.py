@@ -16,9 +16,14 @@ from tests.generated.member_steps import MemberSteps
 from tests.generated.name_steps import NameSteps
 from tests.generated.oracle import Oracle, Violation, format_values
 from tests.generated.page_oracle import PageOracle
+from tests.generated.promise_oracle import PromiseOracle
+from tests.generated.recurrence_oracle import RecurrenceOracle
 from tests.generated.scenario import FOREIGN_ADDRESS, HOSTED_PROVIDERS, Provider, Step
+from tests.generated.server_steps import ServerSteps
 
 SETTLE_TIMEOUT_S = 400
+RESOLUTION_TIMEOUT_S = 1200
+"""Longer than any wait for a resolution, once all faults have ended."""
 ALERT_CHECK_INTERVAL_S = 5
 OnWrite = Callable[[str, Provider, set[str], set[str]], None]
 """Receives a name that dnslb has changed, its provider, and its old and new values."""
@@ -91,6 +96,9 @@ class ScenarioRunner:
         self.oracle = Oracle(truth, installation.served, installation.patience_s)
         self.alert_oracle = AlertOracle(self.oracle)
         self.paging_oracle = PageOracle(self.oracle, self.alert_oracle)
+        self.promise_oracle = PromiseOracle(truth, installation.served, installation.patience_s)
+        self.recurrence_oracle = RecurrenceOracle(self.oracle)
+        self.server_steps = ServerSteps(self)
         self.drain_steps = DrainSteps(self)
         self.name_steps = NameSteps(self)
         self.record_oracles: list[RecordOracle] = [
@@ -135,6 +143,7 @@ class ScenarioRunner:
         for step in self.truth.scenario.steps:
             await self._perform_step(step)
         self.disturbances.end()
+        await self._perform_step(Step("overload", wait=0))
         await self._perform_step(Step("start", wait=0))
         for action in ("repair", "receiver", "agents_recover", "roll_out", "repair_declarations"):
             await self._perform_step(Step(action, wait=0))
@@ -149,7 +158,10 @@ class ScenarioRunner:
         self.name_steps.oracle.verify_checks()
         paging_oracle = self.paging_oracle
         awaits_resolution = self.truth.scenario.awaits_resolution or paging_oracle.has_duplicate
+        deadline = self.truth.now() + RESOLUTION_TIMEOUT_S
         while (awaits_resolution and paging_oracle.is_resolving) or not paging_oracle.is_settled:
+            if self.truth.now() > deadline:
+                raise Violation("false-alarm", "a page is still open long after the recovery")
             await self._perform_step(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 
     async def _wait_for_recovery(self) -> None:
@@ -189,12 +201,15 @@ class ScenarioRunner:
             await self.disturbances.strike_if_due()
             now = self.truth.now()
             await trio.sleep_until(min(deadline, now + 1, self.disturbances.next_at))
+            if self.server_steps.apply_load():
+                await self.installation.apply_truth()
             await self._check_oracles()
             if step.wait is None and self._is_settled:
                 return
 
     def _handler_of(self, action: str) -> Callable[[Step], Awaitable[None]]:
-        for steps in (self.name_steps, self.drain_steps, self.member_steps, self.disturbances):
+        handlers = (self.name_steps, self.drain_steps, self.member_steps, self.server_steps)
+        for steps in (*handlers, self.disturbances):
             if hasattr(steps, action):
                 return getattr(steps, action)
         return getattr(self, f"_{action}")
@@ -205,11 +220,14 @@ class ScenarioRunner:
             self.oracle.is_settled
             and self.alert_oracle.is_settled
             and self.paging_oracle.is_settled
+            and self.recurrence_oracle.is_settled
         )
 
     def check_records(self) -> None:
         for oracle in self.record_oracles:
             oracle.judge()
+        self.promise_oracle.judge(is_running=bool(self.running_members))
+        self.recurrence_oracle.judge()
         self.alert_oracle.update()
         self.paging_oracle.update(running_count=len(self.running_members))
 
@@ -238,14 +256,15 @@ class ScenarioRunner:
         if self.oracle.late_violations:
             raise self.oracle.late_violations[0]
         alerts = [alert for status in statuses for alert in status["attention"]]
-        # A crash loop outlasts the recovery by ten minutes, to which the alert oracle holds it.
+        # These kinds outlast the recovery by ten minutes, to which their oracles hold them.
         self._critical_alerts = [
             alert
             for alert in alerts
-            if alert["severity"] == "critical" and alert["kind"] != "crash-loop"
+            if alert["severity"] == "critical" and alert["kind"] not in ("crash-loop", "unstable")
         ]
         self.alert_oracle.check_alerts(alerts)
-        self.paging_oracle.check_notifications(statuses, self.oracle.expectations.started_at)
+        self.recurrence_oracle.check_alerts(alerts)
+        self.paging_oracle.check_notifications(statuses)
         self.drain_steps.oracle.check_alerts(alerts)
 
     async def wait_until_ready(self) -> bool:
@@ -299,6 +318,7 @@ class ScenarioRunner:
         self.truth.set_server_state(step.server, step.how)
 
     async def _recover(self, step: Step) -> None:
+        self.truth.servers[step.server].error_percent = 0
         self.truth.set_server_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:

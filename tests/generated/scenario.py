@@ -105,7 +105,7 @@ class Step(_CompactRepr):
     select: str = ""
     """How a command names its endpoints: by address (""), lb, url, port, site or site-lb."""
     period: float = 0
-    """The seconds between two strikes of a recurring disturbance."""
+    """The seconds between two strikes of a recurring disturbance, or of an overload's TTL."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -159,6 +159,11 @@ class Scenario(_CompactRepr):
     """Whether any failure raises a warning."""
     awaits_resolution: bool = False
     """Whether the run goes on until all pages have resolved, which often doubles its cost."""
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether it has neither a recurring disturbance nor a failing receiver."""
+        return not any(step.action in ("disturb", "receiver") and step.how for step in self.steps)
 
     @property
     def renew_deadline_s(self) -> int:

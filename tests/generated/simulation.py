@@ -356,7 +356,9 @@ class _LogHandler(logging.Handler):
             identity = (fields["kind"], fields["subject"], fields["severity"])
             is_change = fields["kind"].startswith("held-")
             topic = fields.get("lb", "") if is_change else fields["subject"]
-            alert = LoggedAlert(MEMBER.get(), *identity, topic, fields.get("part_of", ""), sentence)
+            part_of = fields.get("part_of", "")
+            now = self._truth.now()
+            alert = LoggedAlert(MEMBER.get(), *identity, topic, part_of, sentence, now)
             self._truth.logged_alerts.append(alert)
 
 

@@ -31,7 +31,13 @@ SEEDS_PER_TEST = 5
 ORACLE_MODULES = (
     "oracle",
     "alert_oracle",
+    "promise_oracle",
+    "recurrence_oracle",
     "page_oracle",
+    "pages",
+    "grouping",
+    "incident_oracle",
+    "recovery_model",
     "escalations",
     "expectations",
     "obstacles",
@@ -85,6 +91,11 @@ def test_past_bugs_stay_fixed():
 @pytest.mark.long
 def test_oracle_detects_reverted_fixes_for_the_guarantee():
     assert_scenarios_pass(module="tests.generated.clock_mutations")
+
+
+@pytest.mark.long
+def test_oracle_detects_reverted_fixes_for_servers_that_half_work():
+    assert_scenarios_pass(module="tests.generated.server_mutations")
 
 
 @pytest.mark.long
@@ -184,6 +195,7 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
         "drain_steps",
         "name_steps",
         "member_steps",
+        "server_steps",
         "disturbances",
         "overrides",
         *ORACLE_MODULES,

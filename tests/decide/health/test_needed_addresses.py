@@ -47,6 +47,15 @@ def test_damped_address_replaces_an_overridden_one():
     assert sim.dns(WWW) == (A,)
 
 
+def test_manual_failback_keeps_the_standby_until_it_fails():
+    sim = with_damped_primary(failback="manual")
+    sim.wait(400)
+    assert sim.dns(WWW) == (B,)
+    sim.vote_all({B: "down"})
+    sim.wait(1)
+    assert sim.dns(WWW) == (A,)
+
+
 def test_needed_address_still_waits_for_a_configured_up_after():
     sim = with_damped_primary(returns_at_once=False, up_after_s=10, when_all_down="none")
     sim.vote_all({B: "down"})

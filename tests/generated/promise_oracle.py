@@ -1,0 +1,75 @@
+"""Judges the README's guarantee only by the servers, the DNS answers and the pager.
+
+Clients may get a failed address for a limited time in all, until its server recovers. After that, a
+page must be open. Nothing inside dnslb is an excuse, so this knows no leaders, retries or alerts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from tests.generated.ground_truth import GroundTruth, ProviderCopy, ServerEntry
+from tests.generated.oracle import ServedLookup, Violation
+
+BUDGET_S = 30 + 20 + 30
+"""The manual's limits: for the withdrawal, for all leader changes, and for the page."""
+SAME_CAUSE_S = 60
+
+
+class PromiseOracle:
+    def __init__(self, truth: GroundTruth, served: ServedLookup, patience_s: float) -> None:
+        self._truth = truth
+        self._served = served
+        self._patience_s = patience_s
+        self._judged_at = 0.0
+        self._unpaged_s = Counter[tuple[str, str]]()
+        self._served_keys: set[str] = set()
+
+    def judge(self, *, is_running: bool) -> None:
+        """Call this every second, and after each step."""
+        truth = self._truth
+        elapsed_s = truth.now() - self._judged_at
+        self._judged_at = truth.now()
+        can_page = is_running and not truth.receiver_fault
+        for copy in truth.copies_by_key.values():
+            name = copy.name
+            for entry in copy.balancer.listed_entries:
+                if truth.majority_result(name.check, entry.server):
+                    del self._unpaged_s[copy.key, entry.value]
+            budget_s = BUDGET_S + name.down_after + 3 * (name.interval or 1) + self._patience_s
+            for entry in self._exposed_entries(copy):
+                if can_page and not self._is_paged(copy, entry):
+                    self._unpaged_s[copy.key, entry.value] += elapsed_s
+                if self._unpaged_s[copy.key, entry.value] > budget_s:
+                    text = f"got the failed {entry.value} for {budget_s:.0f} s without a page"
+                    raise Violation("unpaged", f"clients of {copy.key} {text}")
+
+    def _exposed_entries(self, copy: ProviderCopy) -> list[ServerEntry]:
+        """Return the failed addresses that clients get, unless the operator chose that."""
+        truth = self._truth
+        name = copy.name
+        answer, _ = self._served(name.fqdn, copy.provider)
+        entries = copy.balancer.listed_entries
+        is_up = {e.value: truth.majority_result(name.check, e.server) for e in entries}
+        # The guarantee omits a declared name that has had neither health nor records.
+        if any(is_up.values()) or not name.is_discovered or name.existing != "none":
+            self._served_keys.add(copy.key)
+        if truth.is_paused or copy.balancer.is_paused or copy.key not in self._served_keys:
+            return []
+        failed = [e for e in entries if e.value in answer and is_up[e.value] is False]
+        failed = [entry for entry in failed if entry.override_kind != "force-up"]
+        has_spare = any(is_up[e.value] and not (e.override_kind or e.is_cordoned) for e in entries)
+        may_shrink = has_spare and len(answer) > name.min_published
+        return failed if may_shrink or len(failed) == len(answer) else []
+
+    def _is_paged(self, copy: ProviderCopy, entry: ServerEntry) -> bool:
+        """Accept any open page, except an older one about the outage of other names."""
+        failed_at = self._truth.servers[entry.server].changed_at
+        latest = {message["id"]: (at, message) for at, message in self._truth.notifications}
+        return any(
+            not message["title"].startswith("outage ")
+            or copy.name.fqdn in message["text"]
+            or sent_at > failed_at - SAME_CAUSE_S
+            for sent_at, message in latest.values()
+            if (message["state"], message["severity"]) == ("firing", "critical")
+        )

@@ -1,0 +1,51 @@
+"""Reverts one fix for servers that half work at a time; a past bug and a seed must then find it.
+
+Run it in a process of its own: `python -m tests.generated.server_mutations`.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.generated.generator import generate_scenario
+from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
+from tests.generated.page_mutations import Mutation, count_undetected
+from tests.generated.past_bugs import REGRESSION_SCENARIOS
+
+MUTATIONS = {
+    "repeated total outages never page": Mutation(
+        "dnslb.decide.health.recurrence.Recurrence.repeated_outages", None, "unpaged"
+    ),
+    "flap damping keeps the only working server out": Mutation(
+        "dnslb.decide.selection.candidates._publishes_working_address", lambda *_: True, "missing"
+    ),
+    "a server that fails 30% of its requests is called healthy": Mutation(
+        "dnslb.daemon.alerting.unstable_servers.SERVERS_MAX", 0, "nothing was sent"
+    ),
+    "a reboot pages for a remembered failure": Mutation(
+        "dnslb.model.state.stored_failures.StoredTimer.downtime_s", lambda *_: 0.0, "false-alarm"
+    ),
+}
+"""By the title of the scenario in `past_bugs.py`."""
+FINDING_SEEDS = {
+    "repeated total outages never page": 250,
+    "flap damping keeps the only working server out": 148,
+}
+"""A seed that finds the mutation. A change of the generator may need others."""
+
+
+def main() -> int:
+    restart_in_fixed_environment()
+    sys.addaudithook(forbid_real_io)
+    undetected_count = sum(
+        count_undetected(REGRESSION_SCENARIOS[title], {title: mutation})
+        for title, mutation in MUTATIONS.items()
+    )
+    return undetected_count + sum(
+        count_undetected(generate_scenario(seed), {f"seed {seed}": MUTATIONS[title]})
+        for title, seed in FINDING_SEEDS.items()
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(main())
