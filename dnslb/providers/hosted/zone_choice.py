@@ -126,6 +126,8 @@ class ZoneChooser:
 
     def record_managed_names(self, zone: str, names: Collection[str]) -> None:
         """Record that dnslb manages ``names`` in ``zone``, so that they stay there."""
+        if not names:
+            return  # A test of access reads no names, although the zone still has them.
         known_names = self._names_by_zone.setdefault(zone, {})
         known_names |= dict.fromkeys(names)
         self._zone_by_name |= dict.fromkeys(names, zone)

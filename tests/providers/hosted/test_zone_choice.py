@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.caches import SPARE_ENTRIES_MAX
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import Takeover
 from dnslb.providers.common import marker
+from dnslb.providers.hosted.zone_choice import CandidateZone, KeyedAsyncCache, ZoneChooser
 from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, address_rrset, write_rrsets
 from tests.decide.controller_sim import make_balancer
 from tests.doubles.hosted.api import Fault
@@ -215,3 +219,29 @@ async def test_denied_write_names_the_change_actions(provider_harness: Route53Ha
     provider_harness.aws.is_read_only = True
     with pytest.raises(ProviderRefusal, match="with the actions CREATE and DELETE"):
         await provider_harness.provider.rehearse(ZONE, [WWW])
+
+
+async def test_only_names_that_have_long_been_absent_lose_their_zone() -> None:
+    names = [f"n{index}.sub.{ZONE}" for index in range(SPARE_ENTRIES_MAX + 2)]
+    zones = [CandidateZone(zone, zone, is_private=True) for zone in (ZONE, f"sub.{ZONE}")]
+    chooser = ZoneChooser("us")
+
+    async def names_outside_the_zone() -> list[str]:
+        no_records = AsyncMock(return_value=[])
+        return [
+            name for name in names if await chooser.choose(name, zones, no_records) != zones[:1]
+        ]
+
+    chooser.record_managed_names(ZONE, names)
+    chooser.record_managed_names(ZONE, ())  # As when dnslb tests its access to the provider.
+    assert await names_outside_the_zone() == []
+    chooser.record_managed_names(ZONE, names[:1])
+    assert await names_outside_the_zone() == [names[1]]
+
+
+async def test_keyed_cache_keeps_only_the_newest_keys() -> None:
+    cache, load = KeyedAsyncCache(), AsyncMock(return_value="records")
+    for key in (*range(SPARE_ENTRIES_MAX + 1), 1, 0):
+        cache.drop_oldest()
+        await cache.get(key, 3600, load)
+    assert load.await_count == SPARE_ENTRIES_MAX + 2
