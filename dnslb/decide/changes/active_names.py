@@ -54,6 +54,8 @@ class ActiveNameTracker:
         old_names = self._local_names
         names = (lb.name for lb in settings.loadbalancers if not lb.table)
         self._local_names = frozenset((*names, *map(table_key, settings.templates)))
+        for name in self._reloaded_rows.keys() - self._stored_rows.keys():
+            del self._reloaded_rows[name]
         for name in (old_names - self._local_names) & self._stored_rows.keys():
             self._reloaded_rows[name] = self._stored_rows[name]
         self._is_outdated |= old_names != self._local_names or bool(self.missing_names)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.changes.active_names import ROLLOUT_S_MAX
+from dnslb.decide.changes.active_names import ROLLOUT_S_MAX, ActiveNameTracker
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Facts
@@ -137,3 +137,12 @@ def test_single_instance_stores_no_names() -> None:
     sim = ControllerSim(replace(file_with(WWW), has_replicas=False)).start()
     sim.vote_all("up")
     assert sim.state.facts == Facts()
+
+
+def test_names_that_reloads_removed_are_forgotten_once_that_is_stored() -> None:
+    sim = start_leader(WWW)
+    tracker = ActiveNameTracker()
+    for name in (API, SHOP, WWW):
+        tracker.configure(reload(sim, name).settings)
+        tracker.use_stored(sim.state.facts, sim.now)
+    assert tracker._reloaded_rows.keys() == {SHOP}

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.caches import SPARE_ENTRIES_MAX
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_default_settings
@@ -189,6 +190,18 @@ async def test_cloudflare_records_keep_their_own_attributes(
         **old_fields_by_content,
         IP_3: (60, None, [], {}),
     }
+
+
+async def test_attributes_of_former_names_are_forgotten(
+    cloudflare_harness: HostedHarness[Cloudflare],
+) -> None:
+    cloudflare_harness.api.add(WWW, IP_1, ttl=60, comment="web")
+    await cloudflare_harness.read()
+    known_metadata = cloudflare_harness.provider.service.memory_of(ZONE).metadata_by_name
+    former_names = [f"n{index}.{ZONE}" for index in range(SPARE_ENTRIES_MAX + 1)]
+    known_metadata |= dict.fromkeys(former_names, known_metadata[WWW])
+    await cloudflare_harness.read()
+    assert {WWW, *former_names} - known_metadata.keys() == {former_names[0]}
 
 
 async def test_cloudflare_standby_inherits_the_attributes(
