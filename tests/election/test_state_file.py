@@ -5,19 +5,22 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
 import trio.testing
 
-from dnslb.election import singleton
+from dnslb.election import singleton, state_codec
 from dnslb.election.singleton import StartupState, StateFileStore
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Approve
 from dnslb.model.state.stored_state import (
     Checkpoint,
+    OwnedRRset,
     StoredState,
 )
 from tests.election.large_decision import mass_withdrawal
@@ -69,6 +72,21 @@ def test_changed_discovery_results_are_verified_before_they_are_stored() -> None
     assert from_bytes(to_bytes(valid, previous=previous), "the file") == valid
     with pytest.raises(StoreError):
         to_bytes(state_with(old_targets | {"b": (Target("192.0.2.3", "80"),)}), previous=previous)
+
+
+def test_only_changed_records_are_encoded_and_no_earlier_version_is_cached(monkeypatch) -> None:
+    encode_row = Mock(wraps=state_codec._encode_row)
+    monkeypatch.setattr(state_codec, "_encode_row", encode_row)
+    monkeypatch.setattr(state_codec, "_row_encoder", state_codec._RowEncoder())
+    for address in ("192.0.2.1", "192.0.2.2", "192.0.2.1"):
+        owned = {
+            RRsetKey("stable.example.org", "A"): OwnedRRset("example.org", 60, ("192.0.2.9",)),
+            RRsetKey("www.example.org", "A"): OwnedRRset("example.org", 60, (address,)),
+        }
+        state = SavedState(StoredState(checkpoint=Checkpoint(owned)))
+        assert from_bytes(to_bytes(state), "the file") == state
+    labels = [call.args[0].name.partition(".")[0] for call in encode_row.call_args_list]
+    assert labels == ["stable", "www", "www", "www"]
 
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import fields, is_dataclass
 from typing import get_args
 
@@ -239,3 +240,15 @@ def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
             state, 0.0
         )
     assert line_lengths[1] < line_lengths[0] / 3
+
+
+def test_reports_are_read_back_while_agents_switch_between_monitor_lists() -> None:
+    writer, reader = EventEncoder(), EventDecoder(lambda zone, plan_id: PLAN)
+    lists = [settings(make_balancer(NAME, f"192.0.2.{n}")).monitors for n in (1, 2, 3)]
+    rng = random.Random(1)
+    for _ in range(200):
+        votes = bytes([rng.choice((UP, DOWN))])
+        report = Report(rng.choice("ab"), rng.choice(lists), votes, NOW.mono, NOW.wall)
+        event = events_and_actions.ReportArrived(report)
+        lines = writer.encode_event(event, NOW)
+        assert [reader.decode(from_bytes(to_bytes(line))) for line in lines][-1] == event
