@@ -84,8 +84,13 @@ class Benchmark:
         return [cpu_s(pid) - used_s for pid, used_s in zip(pids, start_s, strict=True)]
 
     async def _measure_idle(self, title: str) -> None:
+        old_counts = {program: program.soa_query_count() for program in self.programs}
+        start_time = trio.current_time()
         used = await self._cpu_during(partial(trio.sleep, IDLE_S), 1)
-        self._idle_cores = [used_s / IDLE_S for used_s in used]
+        elapsed_s = trio.current_time() - start_time
+        self._idle_cores = [used_s / elapsed_s for used_s in used]
+        rates = ((p.soa_query_count() - count) / elapsed_s for p, count in old_counts.items())
+        self._add_row(f"{title}: SOA queries", [f"{rate:.0f} per second" for rate in rates])
         self._add_row(title, [f"{cores:.1%} of a core" for cores in self._idle_cores])
 
     async def _measure_step(self, title: str, step: Callable[[], Awaitable[None]]) -> None:
@@ -97,7 +102,7 @@ class Benchmark:
 
     def _add_row(self, title: str, cells: list[str]) -> None:
         self.rows.append([title, *cells])
-        print(f"measured: {title}", file=sys.stderr)
+        print(f"{title}: {', '.join(cells)}", file=sys.stderr)
 
     async def _add_name(self) -> None:
         # All repetitions together take whole check intervals, like the idle measurement.

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import selectors
 import socket
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +33,18 @@ class Single(Dnslb):
 
     def _lb_table(self, site: Site) -> str:
         return f'[guard]\nmax-withdraw-total = "100%"\n{self.tables_toml}'
+
+    def _write_zones(self) -> None:
+        super()._write_zones()
+        self._statistics_port = free_port()
+        with (self.directory / "named.conf").open("a") as file:
+            file.write(f"statistics-channels {{ inet {HOST} port {self._statistics_port}; }};\n")
+
+    def soa_query_count(self) -> int:
+        """Return how many SOA queries BIND has received."""
+        with closing(HTTPConnection(HOST, self._statistics_port, timeout=60)) as connection:
+            connection.request("GET", "/json/v1/server")
+            return json.load(connection.getresponse())["qtypes"]["SOA"]
 
     def configure(self, tables_toml: str) -> None:
         self.tables_toml = tables_toml
