@@ -513,6 +513,13 @@ class Availability(TypedDict):
     """The earliest time at which the health state of the endpoint or load balancer was known."""
 
 
+class ServerOutage(TypedDict):
+    """A period for which a server was down. ``ended_at`` is None if no end is known."""
+
+    since: str
+    ended_at: str | None
+
+
 class ServerAvailability(TypedDict):
     """The availability of a server over a period, across the names that used it."""
 
@@ -534,6 +541,8 @@ class ServerAvailability(TypedDict):
     The letters are d (down), p (partly down), m (maintenance), u (up) and ? (unknown).
     """
     timeline_from: str
+    recent_outages: list[ServerOutage]
+    """Its latest outages, newest first."""
 
 
 class IncidentRecord(TypedDict):

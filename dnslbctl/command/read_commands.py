@@ -144,12 +144,25 @@ def fetch_servers(session: CommandSession) -> CommandOutput:
 
 def fetch_incidents(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.incidents import incidents_page, timeline_page  # noqa: PLC0415 - only here
+    from dnslbctl.state.routine_failures import routine_failures  # noqa: PLC0415 - only here
 
     parameters = query(since=session.time_option("--since"))
     terminal = session.terminal
+
+    def render_list(reply: Reply) -> list[str]:
+        servers = []
+        if terminal.width is not None:  # A script gets only the table of incidents.
+            try:
+                servers = session.client().get(f"/availability/servers{parameters}").value
+            except Failed as error:
+                session.print_note(f"failures without an incident are not listed: {error}")
+        return incidents_page(
+            reply.value, reply.at, terminal, routine_failures(servers, reply.value)
+        )
+
     if not any(session.call.arguments):
         reply = session.get(f"/incidents{parameters}")
-        return CommandOutput(reply, lambda: incidents_page(reply.value, reply.at, terminal))
+        return CommandOutput(reply, lambda: render_list(reply))
     reply = session.get(f"/incidents/{quote(session.call.arguments[0])}{parameters}")
     should_fold = session.should_fold
     return CommandOutput(

@@ -5,27 +5,27 @@ Every command is sent through a form, and no form opens while the console is dis
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shlex
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
 from rich.text import Text
 from textual.app import App
 
-from dnslb.api import messages
-from dnslbctl.client import Failed, Unreached, quote
-from dnslbctl.console import background
+from dnslbctl.client import Failed, quote
 from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
 from dnslbctl.console.forms.base import Form, FormEvaluation
-from dnslbctl.console.forms.preview import UNKNOWN_PREVIEW, commands_per_choice, preview_cache_key
+from dnslbctl.console.forms.preview import (
+    LOADING_PREVIEW,
+)
+from dnslbctl.console.forms.servers import build_server_form
 from dnslbctl.console.panes.multiselect import MARKED_MAX
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
+from dnslbctl.console.preview_fetcher import PreviewFetcher
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import (
     CLEAR_LABEL,
@@ -43,13 +43,14 @@ from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.pages.alerts import rejected_change_ids
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
-from dnslbctl.state.viewmodel import EndpointRow, RowKey
-from dnslbctl.text.output import Line, Terminal, sanitize
+from dnslbctl.state.balancer_model import EndpointRow, RowKey
+from dnslbctl.state.server_index import ServerKey
+from dnslbctl.text.output import Line, sanitize
 
 PALETTE_COMMANDS = (
     (
         "drain",
-        "Drain the endpoint, or extend or clear its drain",
+        "Drain the endpoint or server, or extend or clear its drain",
         "dnslbctl drain ENDPOINT --reason R",
     ),
     ("force", "Force the endpoint up or down", "dnslbctl force-up|force-down ENDPOINT"),
@@ -61,6 +62,9 @@ PALETTE_COMMANDS = (
     ("release", "Release a name that is no longer configured or declared", "dnslbctl release NAME"),
     ("sync", "Sync with the provider now", "dnslbctl sync [ZONE]"),
     ("why", "Explain this name's DNS records", "dnslbctl why NAME"),
+    ("view", "Switch Endpoints between names and servers", "dnslbctl endpoints, dnslbctl servers"),
+    ("incidents", "List incidents, with their timelines", "dnslbctl incidents"),
+    ("uptime", "Show the uptime of each server", "dnslbctl availability --by server"),
     ("overrides", "List active overrides", "dnslbctl overrides"),
     ("add_voter", "Add a voter", "dnslbctl raft add-voter ID ADDRESS"),
     ("add_nonvoter", "Add a non-voter", "dnslbctl raft add-nonvoter ID ADDRESS"),
@@ -71,11 +75,6 @@ PALETTE_COMMANDS = (
 )
 """The entries of the command palette: action name, title and equivalent shell command."""
 
-PREVIEW_TIMEOUT_S = 1.0
-"""Seconds to wait for the daemon's preview of a command.
-
-After that, the command's form opens without the preview.
-"""
 READ_ONLY_MESSAGE = "this console is read-only; restart it without --read-only to run commands"
 _OFFLINE_MESSAGE = "commands are disabled: no connection to the daemon ({reason})"
 
@@ -105,7 +104,7 @@ class CommandActions:
         self._repaint = repaint
         self._notify = notify
         self._read_only = read_only
-        self._is_fetching_preview = self._is_preview_outdated = False
+        self.previews = PreviewFetcher(app, feed)
 
     def _check_can_send_commands(self) -> bool:
         """Return whether commands can be sent now; if not, show the reason."""
@@ -121,7 +120,8 @@ class CommandActions:
 
     def evaluate_form(self, form: Form, values: dict[str, str]) -> FormEvaluation:
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
-        result = form.evaluate(values, self._model)
+        result = form.evaluate_input(values, self._model)
+        self.previews.observe(form, values, is_missing=result.input_error == LOADING_PREVIEW)
         status = self._model.status
         if self._feed.offline:
             reason = _OFFLINE_MESSAGE.format(reason=self._feed.offline)
@@ -147,65 +147,32 @@ class CommandActions:
         if self._read_only:
             self._notify(READ_ONLY_MESSAGE)
             return
-        self._model.previews.clear()
-        # A timeout is harmless, because the form requests the preview again once it is open.
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self.fetch_previews(form), PREVIEW_TIMEOUT_S)
+        await self.previews.start(form)
         screen = FormScreen(form, self._styler, self.evaluate_form, self.send, fetch_default)
         await self._app.push_screen(screen)
 
-    async def fetch_previews(self, form: Form) -> None:
-        """Fetch the daemon's preview for each choice that the form offers, and cache it."""
-        commands = [*commands_per_choice(form)]
-        if not commands:
-            return
-        try:
-            previews = (await self._feed.connection.post("/preview", {"orders": commands})).value
-        except Unreached:
-            return  # Show no error, because the banner already reports the lost connection.
-        except Failed:
-            previews = [UNKNOWN_PREVIEW] * len(commands)
-        self._model.previews.update(zip(map(preview_cache_key, commands), previews, strict=True))
-
-    def refresh_preview(self, screen: FormScreen) -> None:
-        """Refresh the open form's preview after a state change.
-
-        At most one request is in flight; a change that arrives meanwhile triggers another
-        afterwards.
-        """
-
-        async def fetch_until_current() -> None:
-            while self._is_preview_outdated:
-                self._is_preview_outdated = False
-                await self.fetch_previews(screen.form)
-                screen.reevaluate()
-            self._is_fetching_preview = False
-
-        self._is_preview_outdated = True
-        if not self._is_fetching_preview:
-            self._is_fetching_preview = True
-            background.spawn(self._app, fetch_until_current)
-
-    async def _open_endpoint_form(
-        self,
-        make_single_form: Callable[[RowKey, EndpointRow], Form | str],
-        make_bulk_form: Callable[[Sequence[RowKey]], Form],
+    async def _open_override_form(
+        self, command: str, make_single_form: Callable[[RowKey, EndpointRow], Form | str]
     ) -> None:
-        """Open the form for one endpoint or for several, depending on the selection.
+        """Open the form of `command` for the selected endpoints or servers.
 
-        `make_single_form` returns either the form or a message that explains why there is none.
+        `make_single_form` returns the form for one endpoint, or a message that explains why there
+        is none.
         """
         if not self._check_can_send_commands():
             return
-        keys = self._selection.target_endpoints()
-        row = self._model.find_endpoint(keys[0]) if len(keys) == 1 else None
+        keys = self._selection.targets()
+        key = keys[0] if keys else None
         if len(keys) > MARKED_MAX:
-            self._notify(f"{len(keys)} endpoints selected; the limit is {MARKED_MAX} per command")
+            noun = "servers" if isinstance(key, ServerKey) else "endpoints"
+            self._notify(f"{len(keys)} {noun} selected; the limit is {MARKED_MAX} per command")
         elif len(keys) > 1:
-            await self.open_form(make_bulk_form(keys))
-        elif row is None:
+            await self.open_form(bulk.build_bulk_form(command, keys))
+        elif isinstance(key, ServerKey) and (server := self._model.servers.find(key.address)):
+            await self.open_form(build_server_form(command, server, self._formatter))
+        elif not isinstance(key, tuple) or (row := self._model.find_endpoint(key)) is None:
             self._notify("select an endpoint first (press 2 for Endpoints)")
-        elif isinstance(form := make_single_form(keys[0], row), str):
+        elif isinstance(form := make_single_form(key, row), str):
             self._notify(form)
         else:
             await self.open_form(form)
@@ -214,16 +181,18 @@ class CommandActions:
         def make_single_form(key: RowKey, row: EndpointRow) -> Form:
             if (drain := row.override) and drain["kind"] == "drain" and "node" not in drain:
                 return active_overrides.active_drain_form(key, drain, self._model)
-            return overrides.build_drain_form(key, row)
+            return overrides.build_drain_form(key, row, self._model)
 
         if (site := self._selection.site()) and self._selection.endpoint() is None:
             if self._check_can_send_commands():
                 await self.open_form(overrides.build_drain_site_form(site))
             return
-        await self._open_endpoint_form(make_single_form, bulk.build_bulk_drain_form)
+        await self._open_override_form("drain", make_single_form)
 
     async def action_force(self) -> None:
-        await self._open_endpoint_form(overrides.build_force_form, bulk.build_bulk_force_form)
+        await self._open_override_form(
+            "force", partial(overrides.build_force_form, model=self._model)
+        )
 
     async def action_clear(self) -> None:
         def make_single_form(key: RowKey, row: EndpointRow) -> Form | str:
@@ -236,7 +205,7 @@ class CommandActions:
                 )
             return active_overrides.build_clear_form(key, row.override, self._model)
 
-        await self._open_endpoint_form(make_single_form, bulk.build_bulk_clear_form)
+        await self._open_override_form("clear", make_single_form)
 
     async def action_pause(self) -> None:
         if not self._check_can_send_commands():
@@ -278,24 +247,17 @@ class CommandActions:
         if alert is not None and alert["kind"] == approvals.HELD_FAILBACK_KIND:
             await self.open_form(approvals.build_republish_form(alert))
             return
-        if alert is not None:
-            changes = self._model.held_changes_of_alert(alert)
-        else:
-            marks = self._lists.marks["changes"].keys if self._lists.active == "changes" else {}
-            changes = self._held_changes(marks) or self._held_changes([self._selection.row_key()])
-        holds = [c for c in self._model.changes if c["state"] == "held"]
+        changes = self._selection.held_changes()
+        holds = self._model.held_changes()
+        is_exact = self._lists.active in ("now", "changes") or self._selection.server() is not None
         if len(changes) > 1:
-            title = "" if alert is None else alert["sentence"]
-            await self.open_form(approvals.build_bulk_approval_form(title, changes))
-        elif not changes and (self._lists.active in ("now", "changes") or not holds):
+            await self.open_form(approvals.build_bulk_approval_form(changes))
+        elif not changes and (is_exact or not holds):
             self._notify(
                 "the selected row has no held change" if holds else "no change is awaiting approval"
             )
         else:
             await self.open_form(approvals.build_approval_form((changes or holds)[0], self._model))
-
-    def _held_changes(self, keys: Iterable[object]) -> list[messages.Change]:
-        return [change for key in keys if (change := self._model.held_change(str(key)))]
 
     async def action_repair(self) -> None:
         """Show shell commands that help to fix the selected alert, or to restart an unreachable
@@ -412,7 +374,7 @@ class CommandActions:
             reply = await self._feed.connection.get(f"/why/{quote(name)}")
             rejected = rejected_change_ids(self._model.status)
             render_page = partial(why_page, reply.value, reply.at, rejected=rejected)
-            return self._render_cli_page(render_page, width)
+            return self._styler.command_page(render_page, width)
 
         await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch_page)
 
@@ -422,11 +384,6 @@ class CommandActions:
     async def action_overrides(self) -> None:
         async def fetch_page(width: int) -> Text:
             reply = await self._feed.connection.get("/overrides")
-            return self._render_cli_page(partial(overrides_page, reply.value, reply.at), width)
+            return self._styler.command_page(partial(overrides_page, reply.value, reply.at), width)
 
         await self.open_page("$ dnslbctl overrides", fetch_page)
-
-    def _render_cli_page(self, render_page: Callable[[Terminal], list[str]], width: int) -> Text:
-        """Render a page exactly as the corresponding `dnslbctl` command prints it."""
-        terminal = Terminal(width=width, colour=self._styler.colour, unicode=self._styler.unicode)
-        return Text.from_ansi(self._styler.to_displayable("\n".join(render_page(terminal))))

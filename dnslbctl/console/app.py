@@ -37,13 +37,17 @@ from dnslbctl.console.actions import PALETTE_COMMANDS, READ_ONLY_MESSAGE, Comman
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.help import help_text
+from dnslbctl.console.history_pages import HistoryPages
 from dnslbctl.console.pane_layout import PaneLayout
 from dnslbctl.console.panes import details, row_filter_sort
+from dnslbctl.console.panes.folded_rows import FoldKey
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
+from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
+from dnslbctl.console.screens.incidents import IncidentsScreen
 from dnslbctl.console.screens.page import TextPageScreen
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.console.terminal import screen_export, theme
@@ -51,6 +55,7 @@ from dnslbctl.console.terminal.diff_writer import DiffingDriver
 from dnslbctl.console.terminal.styles import DARK_PALETTE, TextStyler
 from dnslbctl.console.terminal.toast_race_workaround import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
+from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text.output import Terminal, sanitize
 
 REPAINT_INTERVAL_S = 0.2
@@ -78,6 +83,9 @@ _ACTION_BY_KEY = {
     "x": "decide",
     "S": "sync",
     "w": "why",
+    "b": "view",
+    "i": "incidents",
+    "u": "uptime",
     "a": "add_voter",
     "n": "add_nonvoter",
     "t": "transfer",
@@ -142,6 +150,7 @@ class Console(App[None]):
         self.commands = CommandActions(
             self, feed, lists, rows, styler, self.paint, self._notify_once, read_only=read_only
         )
+        self.history = HistoryPages(self, feed, rows, styler, clock)
         self.read_only = read_only
         self.fatal_exception: BaseException | None = None
         """The exception that ended the console, or None after a normal exit."""
@@ -232,7 +241,7 @@ class Console(App[None]):
             action = str(parameters[0])
             parameters = parameters[1:]
         if len(self.screen_stack) > 1:
-            page_types = (TextPageScreen, RecoveryCommandsScreen)
+            page_types = (TextPageScreen, RecoveryCommandsScreen, IncidentsScreen)
             is_save = parameters == ("save",) and isinstance(self.screen, page_types)
             return is_save or action not in _MAIN_SCREEN_ACTIONS
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
@@ -252,8 +261,13 @@ class Console(App[None]):
 
     async def action_run(self, action: str, *parameters: object) -> None:
         """Run an action in the part of the console that implements it."""
+        if action != "mark_range":
+            self.lists.close_ranges()
+        if action == "why" and (server := self.selection.server()) is not None:
+            await self.history.open_server(server["address"])
+            return
         name = f"action_{action}"
-        components = (self.commands, self.pane_layout, self.lists)
+        components = (self.commands, self.history, self.pane_layout, self.lists)
         owner = next((component for component in components if hasattr(component, name)), self)
         if isawaitable(result := getattr(owner, name)(*parameters)):
             await result
@@ -285,12 +299,13 @@ class Console(App[None]):
         self.pane_layout.paint(changed_parts, is_covered=len(self.screen_stack) > 1)
         if isinstance(screen := self.screen, FormScreen):
             screen.reevaluate()
-            if changed_parts or not self.model.previews:
-                self.commands.refresh_preview(screen)
+            is_outdated = bool(changed_parts) or not self.model.previews
+            self.commands.previews.refresh(is_outdated=is_outdated)
 
     # ----------------------------------------------------------------------------------- navigation
 
     def action_next_pane(self, step: int) -> None:
+        self.lists.close_ranges()
         index = row_filter_sort.PANES.index(self.lists.active) + step
         self.pane_layout.action_pane(row_filter_sort.PANES[index % len(row_filter_sort.PANES)])
 
@@ -317,19 +332,20 @@ class Console(App[None]):
                 # Expand the load balancer, so that its marked endpoints are visible.
                 self.lists.action_fold(False)
             marks.toggle([k for k in self.lists.endpoints_of(key) if marks.can_mark(k)])
-        elif key is not None and marks.can_mark(key):
-            marks.toggle([key])
+        elif keys := marks.markable_keys([key]):
+            marks.toggle(keys)
             row_list.action_move(1)
-        elif key is not None:
+        elif key is not None and self.lists.active == "changes":
             self._notify_once("only held changes can be marked")
         self.pane_layout.show_marks()
 
     def action_mark_range(self) -> None:
-        """Mark all rows between the last marked row and the selected one."""
+        """Start or end a range of marked rows; see `MarkedRows.toggle_range`."""
         row_list = self.lists.active_rows
         marks = self.lists.marks.get(self.lists.active)
         if marks is not None and row_list.key is not None and not self.read_only:
-            marks.mark_range(row_list.keys, row_list.key)
+            marks.toggle_range(row_list.keys, row_list.key)
+            row_list.select(row_list.key)  # From now on, the cursor stays on its row.
             self.pane_layout.show_marks()
 
     @on(HeadingClicked)
@@ -378,8 +394,10 @@ class Console(App[None]):
         match event.row_list.id:
             case "now":
                 await self._jump_to_alert_subject(key)
-            case "endpoints" if isinstance(key, str):
-                self.lists.action_fold(key not in self.rows.folded_lbs)
+            case "endpoints" if isinstance(key, ServerKey | SteeredKey):
+                await self.action_run("why")
+            case pane if isinstance(key, FoldKey) or (pane == "endpoints" and isinstance(key, str)):
+                self.lists.toggle_fold()
             case "endpoints":
                 await self._open_endpoint_page(key)
             case pane:
@@ -395,8 +413,8 @@ class Console(App[None]):
         elif key[0] == "outage":
             # An outage's subject starts with the address that failed first.
             self._jump_to_row("endpoints", self.model.find_by_address(subject.split()[0]), key)
-        elif self.selection.balancer_name() is not None:
-            await self.commands.action_why()
+        elif self.selection.server() is not None or self.selection.balancer_name() is not None:
+            await self.action_run("why")
         elif (endpoint := self.selection.endpoint()) is not None:
             self._jump_to_row("endpoints", endpoint[0], key)
         elif (member := self.selection.member()) is not None:
@@ -430,7 +448,7 @@ class Console(App[None]):
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         for name, title, command_line in PALETTE_COMMANDS:
-            yield SystemCommand(title, command_line, getattr(self.commands, f"action_{name}"))
+            yield SystemCommand(title, command_line, partial(self.action_run, name))
         for pane in row_filter_sort.PANES:
             title = f"Show {pane.capitalize()}"
             yield SystemCommand(title, "", partial(self.pane_layout.action_pane, pane))

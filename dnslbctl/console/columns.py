@@ -9,10 +9,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from dnslbctl.console.rows import RowFormatter
+from dnslbctl.pages.servers import server_label
+from dnslbctl.text.output import display_width
 
 AGENT_COLUMNS_MAX = 8
 _ENDPOINT_WIDTH_MIN = 26
 """The width of an indented endpoint such as `https://198.51.100.1:443`."""
+_SERVER_WIDTH_MAX = 39
+"""The length of the longest IPv6 address."""
+_SITE_WIDTH_MAX = 12
 _WIDTH_WITHOUT_VOTES = 83
 """The width that the endpoints pane needs for all columns except the agents' votes."""
 _HISTORY_MINUTES_BREAKPOINTS = ((15, 95), (10, 78), (6, 0))
@@ -42,12 +47,14 @@ class Column:
 def pane_columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
     """Return the columns of a pane that is `width` cells wide.
 
-    For the endpoints pane, this also sets `rows.minutes` and `rows.has_agent_columns`.
+    For the endpoints pane, this also sets the attributes of `formatter` that select its cells.
     """
     match pane:
         case "now":
             age_column = Column("age", 4, drop_rank=1, aligns_right=True)
             return (Column("severity", 10), Column("alert", 0, is_prose=True), age_column)
+        case "endpoints" if formatter.shows_servers:
+            return _server_columns(formatter)
         case "endpoints":
             return _endpoint_columns(formatter, width)
         case "members":
@@ -70,6 +77,22 @@ _MEMBER_COLUMNS = (
     Column("config", 8, 5),
     Column("address", 21, 6),
 )
+
+
+def _server_columns(formatter: RowFormatter) -> Sequence[Column]:
+    servers = formatter.model.servers.all()
+    label_width = max((display_width(server_label(server)) for server in servers), default=0)
+    site_width = max((len(",".join(server["sites"])) for server in servers), default=0)
+    site_column = Column("site", min(max(site_width, 4), _SITE_WIDTH_MAX), 2)
+    formatter.has_site_column = site_width > 0
+    return (
+        Column("server", min(max(label_width, 7), _SERVER_WIDTH_MAX)),
+        *([site_column] if site_width else []),
+        Column("state", 13),
+        Column("age", 4, 1, True),
+        Column("in DNS", 2 * len(f"{len(formatter.model.lbs):,}") + 4, aligns_right=True),
+        Column("cause", 0, 3, is_prose=True),
+    )
 
 
 def _endpoint_columns(formatter: RowFormatter, width: int) -> Sequence[Column]:

@@ -10,7 +10,8 @@ from typing import Any
 from dnslbctl.client import Broken, Failed, query
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.panes import details, header_content
-from dnslbctl.state.viewmodel import RowKey, ViewModel
+from dnslbctl.state.balancer_model import RowKey
+from dnslbctl.state.viewmodel import ViewModel
 
 RETRY_S = 0.25
 RECONNECT_DELAY_S_MAX = 4.0

@@ -22,15 +22,15 @@ from dnslbctl.console.panes.header_text import BarRenderer
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
-from dnslbctl.console.rows import TROUBLESHOOT_LABEL, RowFormatter
+from dnslbctl.console.rows import REVIEW_LABEL, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.pages.headline import headline
-from dnslbctl.pages.overview import client_impact_lines, overview
-from dnslbctl.state.viewmodel import RowKey
+from dnslbctl.pages.overview import client_impact_lines, overview, shared_servers_lines
+from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.text.output import Line, sanitize
 
 WIDE_COLUMNS = 130
@@ -71,7 +71,7 @@ class PaneLayout:
         self._read_only = read_only
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
         self._is_zoomed = self._is_wide = False
-        self._arrangement: tuple[bool, str, bool] | None = None
+        self._arrangement: tuple[bool, str, bool, bool] | None = None
         self._votes_by_row: dict[RowKey, details.VotesByAgent] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
         bar_names = ("header", "tabs", "banner", "keys")
@@ -107,7 +107,9 @@ class PaneLayout:
         is_wide = size.width >= WIDE_COLUMNS and size.height >= TALL_LINES and not self._is_zoomed
         self._is_wide = is_wide
         # Restyling the whole screen is slow, so do it only when the arrangement changes.
-        arrangement = (is_wide, "" if is_wide else self._lists.active, size.height >= ROOMY_LINES)
+        visible_pane = "" if is_wide else self._lists.active
+        shows_servers = self._formatter.shows_servers
+        arrangement = (is_wide, visible_pane, size.height >= ROOMY_LINES, shows_servers)
         if arrangement == self._arrangement:
             self._repaint()
             return
@@ -164,17 +166,28 @@ class PaneLayout:
     def _has_detail(self, pane: str) -> bool:
         if pane == "events":
             return False
-        return pane != "endpoints" or self._is_wide or self.screen.size.height >= ROOMY_LINES
+        if pane != "endpoints" or self._formatter.shows_servers:
+            return True
+        return self._is_wide or self.screen.size.height >= ROOMY_LINES
 
     def _is_visible(self, pane: str) -> bool:
         return self._is_wide or pane == self._lists.active
 
     def lay_out_columns(self) -> None:
         """Recompute the columns of all panes and repaint, for example after the agents changed."""
+        has_switched = self._lists.choose_first_view()
         for pane in self._lists.panes.values():
             pane.paint_frame()
             pane.rows.lay_out_columns()
+        if has_switched:
+            self.arrange()
         self._repaint()
+
+    def action_view(self) -> None:
+        """Switch between names and servers, and show the Endpoints pane."""
+        if self._model.has_data:
+            self._lists.switch_view()
+            self.action_pane("endpoints")
 
     def action_pane(self, name: str) -> None:
         self._lists.active = name
@@ -258,8 +271,11 @@ class PaneLayout:
         alert = self._selection.alert()
         if self._feed.offline:
             action = TROUBLESHOOT_LABEL
+        elif alert is not None:
+            action = self._formatter.action_label(alert)
         else:
-            action = self._formatter.action_label(alert) if alert else ""
+            is_server = self._lists.active == "endpoints" and self._formatter.shows_servers
+            action = REVIEW_LABEL if is_server and self._selection.held_changes() else ""
         if self._read_only and action != TROUBLESHOOT_LABEL:
             action = ""
         marked_count = len(self._lists.marks.get(self._lists.active, ()))
@@ -311,7 +327,9 @@ class PaneLayout:
         return overview(self._model, self._formatter, is_stale=bool(self._feed.offline))
 
     def _impact_lines(self) -> list[Line]:
-        return client_impact_lines(self._model, self._formatter, is_stale=bool(self._feed.offline))
+        is_stale = bool(self._feed.offline)
+        impact_lines = client_impact_lines(self._model, self._formatter, is_stale=is_stale)
+        return [*impact_lines, *shared_servers_lines(self._model)]
 
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""

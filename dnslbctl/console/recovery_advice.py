@@ -8,13 +8,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
-from dnslbctl.state.viewmodel import EndpointRow, ViewModel
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import sanitize
 
 _LISTED_AGENTS_MAX = 5
@@ -92,11 +92,13 @@ class RecoveryAdvisor:
             if subject in (name, endpoint.site) or subject.partition(" ")[0] == endpoint.address
         ]
         instance = status["leader"]["id"] if status["leader"] else status["instance_id"]
-        check_commands = dict.fromkeys(
-            _manual_check_command(endpoint) for _, endpoint in endpoints if endpoint.state == "down"
-        )
-        test_purpose = f"on {self._name_with_host(instance)}: test a failed endpoint"
-        steps = [_step(test_purpose, *argv) for argv in islice(check_commands, _ENDPOINTS_MAX)]
+        # A server usually has the same check in all its names, so one of them is enough.
+        failed = {row.id: name for name, row in reversed(endpoints) if row.state == "down"}
+        test_purpose = f"on {self._name_with_host(instance)}: repeat a failed check"
+        steps = [
+            _step(test_purpose, *_probe_command(name, endpoint_id))
+            for endpoint_id, name in sorted(failed.items())[:_ENDPOINTS_MAX]
+        ]
         if endpoints:
             steps.append(_step("show each agent's vote", "dnslbctl", "why", endpoints[0][0]))
         return [*steps, self._logs_step(instance, "check the logs")]
@@ -177,18 +179,23 @@ class RecoveryAdvisor:
         """Return the steps to diagnose an agent that disagrees, probably because of its own
         network.
         """
-        row = self._disputed_endpoint(name)
         steps = [self._host_step(name, "check its routes", "ip", "route")]
-        if row:
+        key = self._disputed_endpoint(name)
+        if key and self._member_address(name) is not None:
             purpose = "test an endpoint that other agents report as up"
-            steps.insert(0, self._host_step(name, purpose, *_manual_check_command(row)))
+            steps.insert(0, self._host_step(name, purpose, *_probe_command(*key)))
+        elif key:  # A standalone agent has no control socket, so it cannot repeat a check.
+            steps.insert(0, _step(f"show why {name} reports a failure", "dnslbctl", "why", key[0]))
         return [*steps, self._logs_step(name, "check the agent's logs")]
 
-    def _disputed_endpoint(self, name: str) -> EndpointRow | None:
+    def _disputed_endpoint(self, name: str) -> RowKey | None:
         """Return an endpoint that this agent reports as down and another agent as up."""
         index = next((i for i, a in enumerate(self.model.agents) if a["name"] == name), None)
-        rows = (row for lb in self.model.lbs.values() for row in lb.rows if "u" in row.votes)
-        return next((row for row in rows if index is not None and row.votes[index] == "d"), None)
+        for lb in self.model.lbs.values():
+            for row in lb.rows:
+                if index is not None and "u" in row.votes and row.votes[index] == "d":
+                    return lb.name, row.id
+        return None
 
     def _dns_server_start_steps(self, server: str | None) -> list[RecoveryStep]:
         if server is None:
@@ -277,12 +284,9 @@ def _journalctl_command(unit: str) -> tuple[str, ...]:
     return "journalctl", "-u", unit, "-n", "50", "--no-pager"
 
 
-def _manual_check_command(row: EndpointRow) -> tuple[str, ...]:
-    """Return a shell command that checks an endpoint manually."""
-    protocol, _, target = row.endpoint.partition("://")
-    if protocol in ("http", "https"):
-        # For a URL without a path, the health check requests /healthz, whereas curl requests /.
-        url = row.endpoint if "/" in target else f"{row.endpoint}/healthz"
-        return "curl", "-vk", "-m", "5", "-o", "/dev/null", url
-    host, _, port = target.partition("/")[0].rpartition(":")
-    return ("nc", "-vz", "-w", "5", host.strip("[]"), port) if host else ("ping", row.address)
+def _probe_command(lb: str, endpoint_id: str) -> tuple[str, ...]:
+    """Return the command that makes the local daemon repeat an endpoint's check.
+
+    No curl or nc command can reproduce the check's headers, expected content and credentials.
+    """
+    return "dnslbctl", "probe", endpoint_id, "--lb", lb

@@ -5,7 +5,8 @@ Untrusted text is escaped, and every status symbol is accompanied by a word.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from operator import itemgetter
 from typing import Any
 
 from dnslb.api import messages
@@ -13,12 +14,18 @@ from dnslb.api.alert_groups import shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.codec import from_time
+from dnslbctl.console.panes.folded_rows import FoldedRows, FoldKey
+from dnslbctl.console.panes.steered_rows import SteeredKey, find_steered, steered_cells
+from dnslbctl.pages import servers as server_text
 from dnslbctl.pages.alerts import rejected_change_ids, root_cause_alerts
-from dnslbctl.pages.changes import summarize_address_diff
+from dnslbctl.pages.changes import is_rejected, summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
-from dnslbctl.pages.events import event_message
+from dnslbctl.pages.events import event_message, fold_message
 from dnslbctl.pages.members import display_role
-from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, RowKey, ViewModel
+from dnslbctl.state.balancer_model import BalancerModel, EndpointRow, RowKey
+from dnslbctl.state.folding import Event
+from dnslbctl.state.server_index import ServerKey
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text import display_terms as words, sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITY_STYLES, STATE_STYLE, RenderContext
 from dnslbctl.text.output import Span, Terminal, format_time_left, sanitize, short_duration
@@ -60,6 +67,11 @@ class RowFormatter(RenderContext):
         self.model = model
         # Whether each agent's vote has its own column.
         self.has_agent_columns = False
+        self.shows_servers = False
+        """Whether the Endpoints pane has a row for each server, instead of each name."""
+        self.has_site_column = False
+        self.change_folds = FoldedRows[messages.Change](itemgetter("id"))
+        self.event_folds = FoldedRows[Event](itemgetter("seq"))
         self.folded_lbs: set[str] = set()
         """The load balancers that are collapsed, hiding their endpoints."""
         self._events_by_seq: dict[int, dict[str, Any]] = {}
@@ -120,13 +132,30 @@ class RowFormatter(RenderContext):
 
     # --------------------------------------------------------------------------------- endpoints
 
-    def endpoint(self, key: str | RowKey) -> Sequence[Span]:
-        """Return the cells of an endpoint, or of a load balancer's heading if `key` is a name."""
+    def endpoint(self, key: str | RowKey | ServerKey | SteeredKey) -> Sequence[Span]:
+        """Return the cells of a row of the Endpoints pane; a string is a load balancer's name."""
+        if isinstance(key, ServerKey):
+            return self._server_cells(key.address)
+        if isinstance(key, SteeredKey):
+            entry = find_steered(self.model.status, key.name)
+            return () if entry is None else steered_cells(entry, key.pool, self.terminal)
         if isinstance(key, str):
             balancer = self.model.lbs.get(key)
             return () if balancer is None else self._heading_cells(balancer)
         row = self.model.find_endpoint(key)
         return () if row is None else self._endpoint_row_cells(key[0], row)
+
+    def _server_cells(self, address: str) -> Sequence[Span]:
+        if (server := self.model.servers.find(address)) is None:
+            return ()
+        return (
+            (server_text.server_label(server), "bold"),
+            *([(sanitize(",".join(server["sites"])), "")] if self.has_site_column else []),
+            server_text.state_cell(server, self.terminal),
+            (self.age_of(server["since"]), "dim"),
+            server_text.dns_cell(server),
+            (sanitize(server["cause"]), ""),
+        )
 
     def _heading_cells(self, balancer: BalancerModel) -> Sequence[Span]:
         lb_summary = balancer.head
@@ -238,21 +267,30 @@ class RowFormatter(RenderContext):
 
     def state_label(self, change: messages.Change) -> str:
         """Return a change's state for display, which is "rejected" if an operator rejected it."""
-        is_held = change["state"] == "held"
-        is_rejected = is_held and change["id"] in rejected_change_ids(self.model.status)
-        return "rejected" if is_rejected else change["state"]
+        if change["state"] != "held":
+            return change["state"]
+        return "rejected" if is_rejected(change, rejected_change_ids(self.model.status)) else "held"
 
-    def change_cells(self, change_id: str) -> Sequence[Span]:
-        change = self.model.newest_by_id.get(change_id)
-        if change is None:
+    def change_cells(self, key: str | FoldKey) -> Sequence[Span]:
+        if fold := self.change_folds.find(key):
+            change = fold.items[0]
+            record = f"{self._fold_symbol(self.change_folds, key)} {fold.count_text('name')}"
+        elif isinstance(key, str) and key in self.model.newest_by_id:
+            change = self.model.newest_by_id[key]
+            indent = "  " if self.change_folds.is_nested(key) else ""
+            record = f"{indent}{sanitize(change['name'])} {change['type']}"
+        else:
             return ()
         symbol_name, tone = CHANGES[change["state"]]
         return (
             (f"{self.symbol(symbol_name)} {self.state_label(change)}", tone),
-            (f"{sanitize(change['name'])} {change['type']}", ""),
+            (record, "bold" if fold else ""),
             (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
         )
+
+    def _fold_symbol(self, folds: FoldedRows[Any], key: Hashable) -> str:
+        return self.symbol("open" if folds.is_expanded(key) else "folded")
 
     def timing_cell(self, change: messages.Change) -> Span:
         """Return a change's timing cell: its remaining wait, its age, or how long it took to
@@ -278,16 +316,24 @@ class RowFormatter(RenderContext):
             self._events_by_seq = {event["seq"]: event for event in self.model.events}
         return self._events_by_seq.get(seq)
 
-    def event_cells(self, seq: int) -> Sequence[Span]:
-        event = self.find_event(seq)
-        if event is None:
+    def event_cells(self, key: int | FoldKey) -> Sequence[Span]:
+        event: Event
+        if fold := self.event_folds.find(key):
+            event = fold.items[0]
+            message = f"{self._fold_symbol(self.event_folds, key)} {fold_message(fold)}"
+        elif isinstance(key, int) and (found_event := self.find_event(key)) is not None:
+            event = found_event
+            message = event_message(event)
+            if self.event_folds.is_nested(key) and event.get("lb"):
+                message = f"{sanitize(event['lb'])}: {message}"
+        else:
             return ()
         kind = str(event.get("kind", ""))
         tone = "bad" if kind in _ERROR_EVENTS else "warn" if kind in _WARNING_EVENTS else ""
         return (
             (sanitize(str(event.get("at", ""))[11:19]), "dim"),
             (sanitize(words.event_label(event)), tone or "dim"),
-            (event_message(event), tone),
+            (message, tone),
         )
 
     def forget_events(self) -> None:

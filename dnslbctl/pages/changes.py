@@ -99,7 +99,7 @@ def changes_page(
         record = f"{change['name']} {change['type']}"
         diff = summarize_address_diff(change, shown_max)
         if fold.is_group:
-            names = count(fold.name_count, "name")
+            names = fold.count_text("name")
             rows.append(
                 (terminal.symbol("folded"), state_cell, age, names, diff, _fold_reason(change))
             )
@@ -249,6 +249,22 @@ def change_lines(
         case _:
             pass
     return lines
+
+
+def folded_change_lines(changes: Sequence[messages.Change], state: str) -> list[Line]:
+    """Render the changes of a folded row for the console's details pane."""
+    example = changes[0]
+    reason = f"for {example['name']}: {split_change_reason(example['reason'])[1]}"
+    lines: list[Line] = [
+        [("names ", "dim"), (address_list(sorted(change["name"] for change in changes), 2), "")],
+        [("why   ", "dim"), (sanitize(reason), "")],
+    ]
+    if example["error"]:
+        lines.append([("error ", "dim"), (sanitize(example["error"]), "bad")])
+    hint = [("press ", "dim"), ("enter", "key"), (" to list or fold them", "")]
+    if state in ("held", "rejected"):
+        hint += [(", or ", ""), ("x", "key"), (f" to review all {len(changes):,}", "held")]
+    return [*lines, hint]
 
 
 def record_heading(change: messages.Change) -> Line:

@@ -30,7 +30,7 @@ from dnslbctl.text.output import (
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.state.viewmodel import EndpointRow
+    from dnslbctl.state.balancer_model import EndpointRow
 
     VotesByAgent = Mapping[str, messages.AgentVote]
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dnslb.api.legacy_text import change_in_event, change_in_past_tense, past_tense
 from dnslbctl.state.folding import Event, Fold, fold_events, health_message
 from dnslbctl.text.display_terms import event_label
-from dnslbctl.text.output import Line, Terminal, clock, count, sanitize, table
+from dnslbctl.text.output import Line, Terminal, clock, sanitize, table
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
 
@@ -22,14 +22,14 @@ def event_message(event: Mapping[str, object]) -> str:
 def fold_message(fold: Fold[Event]) -> str:
     """Describe a group of events that differ only in their name."""
     event = fold.items[0]
-    names = count(fold.name_count, "name")
+    names = fold.count_text("name")
     match event["kind"]:
         case "verdict":
             text = f"{health_message(event)}, in {names}"
         case "held":
-            text = f"{count(fold.name_count, 'change')} held for approval ({event['addresses']})"
+            text = f"{fold.count_text('change')} held for approval ({event['addresses']})"
         case "published":
-            text = f"{count(fold.name_count, 'change')} verified"
+            text = f"{fold.count_text('change')} verified"
         case _:
             text = f"{past_tense(change_in_event(event['message'])[-1])} in {names}"
     return sanitize(text)

@@ -5,15 +5,25 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.text import first_sentence
 from dnslbctl.pages.events import events_page
+from dnslbctl.state.routine_failures import RoutineFailure
 from dnslbctl.text.display_terms import SEVERITY_STYLES
-from dnslbctl.text.output import Span, Terminal, age_of, clock, paragraph, sanitize, table
+from dnslbctl.text.output import (
+    Span,
+    Terminal,
+    age_of,
+    clock,
+    paragraph,
+    record_value,
+    sanitize,
+    table,
+)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
 NO_INCIDENTS_TEXT = "no incidents are recorded for that period"
-_ROUTINE_NOTE = "A routine failover is not an incident; see dnslbctl availability --by server."
 _HEADER = ("ID", "START", "DURATION", "SEVERITY", "CLIENTS", "CAUSE")
 _IMPACT_CELLS = {True: ("affected", "bad"), False: ("no impact", ""), None: ("unknown", "")}
 
@@ -31,19 +41,38 @@ def incident_cells(incident: messages.IncidentRecord, now: str) -> list[Span]:
         duration,
         (severity.lower(), tone),
         _IMPACT_CELLS[incident["affected_clients"]],
-        (sanitize(incident["cause"] or incident["title"]), ""),
+        (sanitize(first_sentence(incident["cause"]) or incident["title"]), ""),
+    ]
+
+
+def failure_cells(failure: RoutineFailure, now: str) -> list[Span]:
+    """Return the cells of `incident_cells` for a failure that opened no incident."""
+    duration = age_of(failure.since, failure.ended_at or now)
+    return [
+        (clock(failure.since, now), ""),
+        (duration if failure.ended_at else f"{duration} so far", ""),
+        ("-", "dim"),
+        ("-", "dim"),
+        (f"{record_value(failure.address)} failed", ""),
     ]
 
 
 def incidents_page(
-    incidents: Sequence[messages.IncidentRecord], now: str, terminal: Terminal
+    incidents: Sequence[messages.IncidentRecord],
+    now: str,
+    terminal: Terminal,
+    failures: Sequence[RoutineFailure] = (),
 ) -> list[str]:
-    """Render the table of incidents."""
-    rows = [(incident["id"], *incident_cells(incident, now)) for incident in incidents]
+    """Render the table of incidents, followed by that of the other ``failures``."""
+    rows = [[(incident["id"], ""), *incident_cells(incident, now)] for incident in incidents]
     lines = table(_HEADER, rows, terminal) if rows else [NO_INCIDENTS_TEXT]
-    if terminal.width is not None:
-        lines += ["", "dnslbctl incidents ID shows the timeline of one."] if rows else []
-        lines += paragraph(_ROUTINE_NOTE, terminal)
+    if failures:
+        failure_rows = (
+            [*cells[:2], cells[-1]] for cells in (failure_cells(f, now) for f in failures)
+        )
+        lines += ["", "Other recent failures:", *table((), failure_rows, terminal, indent=2)]
+    if rows and terminal.width is not None:
+        lines += ["", "dnslbctl incidents ID shows the timeline of an incident."]
     return lines
 
 

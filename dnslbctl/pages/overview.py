@@ -8,6 +8,7 @@ from dnslb.api.codec import from_time
 from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
+from dnslbctl.pages.servers import servers_summary
 from dnslbctl.pages.status import (
     describe_failed_addresses,
     describe_flapping,
@@ -105,6 +106,13 @@ def client_impact_lines(
             text += "" if is_dns_confirmed else " (not confirmed by the name servers)"
             tone = "ok" if is_dns_confirmed else ""
     return [[(f"{'impact':12}", "dim"), (text, tone)]]
+
+
+def shared_servers_lines(model: ViewModel) -> list[Line]:
+    """Render the line that names the failed servers, if names outnumber servers."""
+    if not model.servers.are_shared or not model.servers:
+        return []
+    return [[(f"{'servers':12}", "dim"), *servers_summary(model.servers.all())]]
 
 
 def _names_line(model: ViewModel) -> Line:

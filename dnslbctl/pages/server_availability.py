@@ -57,7 +57,15 @@ def server_availability_page(
         "",
         *paragraph(f"The bars run from {clock(rows[0]['timeline_from'], now)} to now:", terminal),
         *paragraph(legend, terminal),
+        *(_outage_lines(rows[0]["recent_outages"], now, terminal) if len(rows) == 1 else ()),
     ]
+
+
+def _outage_lines(
+    outages: Sequence[messages.ServerOutage], now: str, terminal: Terminal
+) -> list[str]:
+    rows = [(clock(o["since"], now), clock(o["ended_at"], now)) for o in outages]
+    return ["", *table(("FAILED", "ENDED"), rows, terminal)] if rows else []
 
 
 def _bar(timeline: str, width: int, terminal: Terminal) -> str:

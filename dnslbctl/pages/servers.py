@@ -89,7 +89,7 @@ def server_lines(
     if held_count:
         text = f" to review {count(held_count, 'held withdrawal')}"
         lines.append([("press ", "dim"), ("x", "key"), (text, "held")])
-    return [*lines, [("names  ", "dim"), (address_list(names, 3), "")]]
+    return [*lines, [("names  ", "dim"), (address_list(names, 2), "")]]
 
 
 def servers_summary(servers: Sequence[messages.Server]) -> Line:

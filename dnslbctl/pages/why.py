@@ -42,7 +42,7 @@ from dnslbctl.text.output import (
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.state.viewmodel import BalancerModel
+    from dnslbctl.state.balancer_model import BalancerModel
 
 _UNFINISHED_STATES = ("held", "failed", "applying", "pending")
 _PAST_DECISIONS_MAX = 8

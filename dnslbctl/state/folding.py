@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
 from dnslb.api.text import in_more_names
+from dnslbctl.text.output import count
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -16,6 +17,10 @@ if TYPE_CHECKING:
 FOLDED_NAMES_MIN = 4
 FOLD_GAP_S = 60.0
 """After a longer pause, the same effect counts as a new occurrence."""
+_SAME_WRITE_S = 5.0
+"""How far apart the changes or events of one write usually are, at most."""
+FINISHED_CHANGES_MAX = 200
+"""The number of finished changes that a daemon keeps in memory."""
 
 T = TypeVar("T")
 Event = Mapping[str, Any]
@@ -36,7 +41,7 @@ class Occurrence(NamedTuple):
 class Fold(Generic[T]):
     """Items that are shown as one line. Most folds have a single item, which is shown as it is."""
 
-    __slots__ = ("effect", "items", "last_wall", "name_count", "names")
+    __slots__ = ("effect", "is_partial", "items", "last_wall", "name_count", "names")
 
     def __init__(self, effect: Hashable, items: list[T]) -> None:
         self.effect = effect
@@ -44,16 +49,25 @@ class Fold(Generic[T]):
         self.names: set[Hashable] = set()
         self.name_count = 0
         self.last_wall = 0.0
+        self.is_partial = False
+        """Whether it may have had more items, which the daemon no longer lists."""
+
+    def count_text(self, noun: str) -> str:
+        text = count(self.name_count, noun)
+        return text.replace(" ", "+ ", 1) if self.is_partial else text
 
     @property
     def is_group(self) -> bool:
         return len(self.items) > 1 and self.name_count >= FOLDED_NAMES_MIN
 
 
-def _fold(items: Iterable[T], describe: Callable[[T], Occurrence | None]) -> list[Fold[T]]:
+def _fold(
+    items: Iterable[T], describe: Callable[[T], Occurrence | None], cut_at: str | None
+) -> list[Fold[T]]:
     """Return the items in their order, with each group in the place of its first item.
 
     A name that repeats starts a new group, so that a flapping server's failures stay apart.
+    Items up to the time ``cut_at`` may be missing.
     """
     latest: dict[Hashable, Fold[T]] = {}
     assignments: list[tuple[T, Fold[T] | None]] = []
@@ -69,6 +83,8 @@ def _fold(items: Iterable[T], describe: Callable[[T], Occurrence | None]) -> lis
             fold.names.add(name)
             fold.name_count += name_count
             fold.last_wall = wall
+            if at and cut_at and wall < _parse_time(cut_at) + _SAME_WRITE_S:
+                fold.is_partial = True
         assignments.append((item, fold))
     folds = []
     for item, fold in assignments:
@@ -79,9 +95,12 @@ def _fold(items: Iterable[T], describe: Callable[[T], Occurrence | None]) -> lis
     return folds
 
 
-def fold_changes(changes: Iterable[messages.Change]) -> list[Fold[messages.Change]]:
+def fold_changes(changes: Sequence[messages.Change]) -> list[Fold[messages.Change]]:
     """Group the changes that have the same state, and remove and add the same addresses."""
-    return _fold(changes, _describe_change)
+    times = [c["created_at"] for c in changes if c["state"] not in ("held", "pending")]
+    return _fold(
+        changes, _describe_change, min(times) if len(times) >= FINISHED_CHANGES_MAX else None
+    )
 
 
 def _describe_change(change: messages.Change) -> Occurrence | None:
@@ -95,16 +114,16 @@ def _describe_change(change: messages.Change) -> Occurrence | None:
     return Occurrence(effect, change["name"], None if is_waiting else change["created_at"])
 
 
-def fold_events(events: Iterable[Event]) -> list[Fold[Event]]:
-    """Group the events that report the same thing about the same servers."""
-    return _fold(events, _describe_event)
+def fold_events(events: Iterable[Event], cut_at: str | None = None) -> list[Fold[Event]]:
+    """Group the events that report the same thing about the same servers; see `_fold`."""
+    return _fold(events, _describe_event, cut_at)
 
 
 def health_message(event: Event) -> str:
     """Return the message of a health event, without the number of names that it stands for."""
     message = str(event.get("message", ""))
-    count = event.get("more_names")
-    return message.removesuffix(in_more_names(count)) if count else message
+    name_count = event.get("more_names")
+    return message.removesuffix(in_more_names(name_count)) if name_count else message
 
 
 def _describe_event(event: Event) -> Occurrence | None:

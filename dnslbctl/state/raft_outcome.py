@@ -47,6 +47,9 @@ def summarize_member_change(
         if deadline.left_s <= 0:
             break
         time.sleep(_POLL_INTERVAL_S)
+    if command == "remove_server" and name in (old_members_by_id or ()):
+        # A member that has removed itself no longer learns the new membership.
+        return f"{name} was removed from the cluster; run dnslbctl members on another member"
     return f"{command} {name} succeeded; see dnslbctl members"
 
 

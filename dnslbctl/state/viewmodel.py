@@ -8,186 +8,28 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from operator import attrgetter, itemgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
+from dnslb.api.approval_advice import IDS_PER_COMMAND_MAX
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import about
 from dnslb.api.text import endpoint_name
-from dnslbctl.state.endpoint_filters import urgency_rank
+from dnslbctl.state.balancer_model import BalancerModel, EndpointRow, RowKey
+from dnslbctl.state.held_withdrawals import allows_bulk_approval
 from dnslbctl.state.quorum import failure_tolerance, voters_of
-from dnslbctl.text.display_terms import OVERRIDE_LABELS
+from dnslbctl.state.server_index import ServerIndex
 from dnslbctl.text.failover_times import failover_times_s
 from dnslbctl.text.output import sanitize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from dnslb.api import messages
 
 EVENTS_MAX = 2000
 OPEN_STATES = ("held", "failed", "applying", "pending", "applied")
 """The states of changes that are not finished, most urgent first."""
-RowKey = tuple[str, str]
-"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
 _MODEL_SECTIONS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
-_STATES_BY_URGENCY = ("down", "unknown", "degraded", "healthy")
-
-
-class EndpointRow(NamedTuple):
-    """The state of one endpoint, with the fields of `messages.WATCH_ROW`."""
-
-    endpoint: str
-    address: str
-    state: messages.Vote
-    counts_as: str
-    published: bool
-    since: str
-    votes: str
-    override: messages.EndpointOverride | None
-    priority: int
-    flaps: int
-    reason: str
-    site: str | None = None
-    history_from: int = 0
-    history: str = "?"
-    settles_at: str | None = None
-    omission: str = ""
-    host: str | None = None
-
-    @property
-    def id(self) -> str:
-        """The endpoint's unique id within its load balancer, which commands also accept."""
-        if f"://{self.address}:" in self.endpoint or f"://[{self.address}]:" in self.endpoint:
-            return self.endpoint
-        return f"{self.endpoint}={self.address}"
-
-    def recent_history(self, end_minute: int, minute_count: int) -> str:
-        """Return the endpoint's health during the `minute_count` minutes up to `end_minute`.
-
-        The result has one character per minute, in the format of `Endpoint.history`.
-        """
-        return _levels(self.history_from, self.history, end_minute, minute_count)
-
-    @property
-    def urgency(self) -> int:
-        """The endpoint's sort rank; see `urgency_rank`."""
-        return urgency_rank(
-            self.state,
-            self.counts_as,
-            self.priority,
-            is_published=self.published,
-            is_overridden=self.override is not None,
-            has_down_vote="d" in self.votes,
-            is_settled=self.settles_at is None,
-        )
-
-    def search_text(self, lb: str) -> str:
-        """Return the lowercase text that the console's filter is matched against."""
-        override_tag = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
-        dns_state = "in-dns" if self.published else "not-in-dns"
-        site = f"site:{self.site}" if self.site else ""
-        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override_tag} {dns_state}"
-        return f"{text} {self.reason}".casefold()
-
-
-class BalancerModel:
-    """One load balancer and its endpoint rows, with cached sort order, counts and history."""
-
-    __slots__ = (
-        *("_state_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
-        *("head", "name", "row_index_by_key", "rows", "address_counts"),
-    )
-
-    def __init__(
-        self, name: str, head: messages.WatchLoadBalancer, rows: list[EndpointRow]
-    ) -> None:
-        self.name = name
-        self.head = head
-        self.rows = rows
-        self.row_index_by_key: dict[RowKey, int] = {(name, row.id): i for i, row in enumerate(rows)}
-        # The number of endpoints of each address.
-        self.address_counts = Counter([row.address for row in rows])
-        self._sorted_keys: list[RowKey] | None = None
-        self._state_counts: Counter[str] | None = None
-        self._urgency: tuple[bool, int, int, float, str] | None = None
-        self._health_cache: tuple[int, list[float | None]] = (0, [])
-        self._search_texts: list[str] = []
-
-    def update_lb_fields(self, head: messages.WatchLoadBalancer) -> None:
-        """Update the load balancer's own fields, keeping its rows."""
-        self.head = head
-        self._urgency = None
-
-    def update_row(self, index: int, row: EndpointRow) -> None:
-        """Replace the row at `index` with a newer state of the same endpoint."""
-        if 0 <= index < len(self.rows):
-            old_row, self.rows[index] = self.rows[index], row
-            self._health_cache = (0, [])
-            if self._search_texts:
-                self._search_texts[index] = row.search_text(self.name)
-            if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
-                self._state_counts = self._urgency = None
-            if old_row.urgency != row.urgency:
-                self._sorted_keys = self._urgency = None
-
-    @property
-    def ordered_keys(self) -> list[RowKey]:
-        """The keys of all rows, most urgent first."""
-        if self._sorted_keys is None:
-            rows = self.rows
-            keys = [*self.row_index_by_key]
-            indexes = sorted(range(len(keys)), key=lambda i: (rows[i].urgency, rows[i].priority))
-            self._sorted_keys = [keys[i] for i in indexes]
-        return self._sorted_keys
-
-    def filter_keys(self, keys: Iterable[RowKey], terms: Iterable[str]) -> list[RowKey]:
-        """Return the keys whose row's search text contains all of `terms`."""
-        if not self._search_texts:
-            self._search_texts = [row.search_text(self.name) for row in self.rows]
-        texts = self._search_texts
-        index_by_key = self.row_index_by_key
-        matches = [*keys]
-        for term in terms:
-            matches = [key for key in matches if term in texts[index_by_key[key]]]
-        return matches
-
-    @property
-    def urgency(self) -> tuple[bool, int, int, float, str]:
-        """The sort key that puts the most urgent load balancer first."""
-        if self._urgency is None:
-            top_rank = min([row.urgency for row in self.rows], default=9)
-            state = self.head["state"]
-            state_rank = _STATES_BY_URGENCY.index(state) if state in _STATES_BY_URGENCY else 0
-            share_up = self.up_count / max(len(self.rows), 1)
-            self._urgency = (self.head["frozen"] is None, state_rank, top_rank, share_up, self.name)
-        return self._urgency
-
-    @property
-    def state_counts(self) -> Counter[str]:
-        """The number of endpoints in each state, as given by `EndpointRow.counts_as`.
-
-        The extra key "flapping" counts the endpoints that failed again soon after recovering.
-        """
-        if self._state_counts is None:
-            self._state_counts = Counter([row.counts_as for row in self.rows])
-            self._state_counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
-        return self._state_counts
-
-    @property
-    def up_count(self) -> int:
-        return self.state_counts["living"]
-
-    def health_history(self, minute: int, minutes: int) -> list[float | None]:
-        """Return the fraction of endpoints that were up in each of the last `minutes` minutes.
-
-        The last one is `minute`. A minute in which no endpoint's state was known gives None.
-        """
-        if self._health_cache[0] != minute or len(self._health_cache[1]) != minutes:
-            # Group identical histories: among thousands of endpoints, most have the same one.
-            histories = Counter([(row.history_from, row.history) for row in self.rows])
-            series = [(_levels(*run, minute, minutes), weight) for run, weight in histories.items()]
-            self._health_cache = minute, [_up_fraction(series, i) for i in range(minutes)]
-        return self._health_cache[1]
 
 
 class ViewModel:
@@ -207,6 +49,7 @@ class ViewModel:
         self.changes: list[messages.Change] = []
         self.overrides: list[messages.StandingOrder] = []
         self.lbs: dict[str, BalancerModel] = {}
+        self.servers = ServerIndex(self.lbs)
         self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self.newest_by_id: dict[str, messages.Change] = {}
         """The newest change for each id; a repeated change reuses its id."""
@@ -224,14 +67,16 @@ class ViewModel:
         """Apply one event of the watch stream, and return the names of the parts that changed.
 
         The parts are "status", "agents", "members", "changes", "orders", "events", "rows", and
-        "names" (the set of load balancers or endpoints changed). A malformed event raises KeyError
-        or a similar error.
+        "names" (the set of load balancers or endpoints changed). A change of the steered names or
+        of the unstable servers counts as "rows". A malformed event raises KeyError or a similar
+        error.
         """
         if "row" in event:
             self._to_row = _make_row_decoder(event["row"])
             self.has_history = "history" in event["row"]
             self._drop_unrelated_events(event["events"])
         self.timestamp = event["at"]
+        steered_names = self.status.get("steered") if self.has_data else None
         for section in ("status", "agents", "members", "changes"):
             if section in event:
                 setattr(self, section, event[section])
@@ -247,14 +92,23 @@ class ViewModel:
             changed_parts |= {"rows"}
             if self._update_balancers(event):
                 changed_parts |= {"names"}
-        for name, rows in event.get("rows", {}).items():
-            if (balancer := self.lbs.get(name)) is not None:
-                for index, values in rows.items():
-                    balancer.update_row(int(index), self._row(values))
+                self.servers.reset()
+        self._update_changed_rows(event.get("rows", {}))
         if "status" in event:
             self._backfill_alert_about()
+            are_others_unstable = self.servers.update_alerts(self.status["attention"])
+            if are_others_unstable or self.status.get("steered") != steered_names:
+                changed_parts |= {"rows"}
         self.has_data = True
         return changed_parts
+
+    def _update_changed_rows(self, rows_by_name: dict[str, dict[str, list[Any]]]) -> None:
+        for name, rows in rows_by_name.items():
+            if (balancer := self.lbs.get(name)) is not None:
+                for index, values in rows.items():
+                    row = self._row(values)
+                    balancer.update_row(int(index), row)
+                    self.servers.invalidate((row.address,))
 
     def _index_changes(self) -> None:
         sorted_changes = sorted(self.changes, key=itemgetter("created_at"))
@@ -292,6 +146,7 @@ class ViewModel:
             balancer = self.lbs.get(name)
             if balancer is not None:
                 balancer.update_lb_fields(head)
+                self.servers.invalidate(balancer.address_counts)
             if rows is not None and not (balancer and self._update_rows(balancer, rows)):
                 self.lbs[name] = BalancerModel(name, head, [self._row(values) for values in rows])
                 lists_changed = True
@@ -363,10 +218,21 @@ class ViewModel:
     def held_change(self, held_id: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == held_id and c["state"] == "held"), None)
 
+    def held_changes(self) -> list[messages.Change]:
+        return [change for change in self.changes if change["state"] == "held"]
+
     def held_changes_of_alert(self, alert: messages.Attention) -> list[messages.Change]:
-        """Return the held changes that an alert asks the operator to approve or drop."""
-        ids = alert["about"].get("held", ())
-        return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
+        """Return the held changes that an alert asks the operator to approve or drop.
+
+        An alert lists a limited number of ids. If its withdrawals reach that limit, it stands for
+        all held withdrawals.
+        """
+        if not (ids := {*alert["about"].get("held", ())}):
+            return []
+        changes = [change for change in self.held_changes() if change["id"] in ids]
+        if len(ids) >= IDS_PER_COMMAND_MAX and any(map(allows_bulk_approval, changes)):
+            return [c for c in self.held_changes() if c["id"] in ids or allows_bulk_approval(c)]
+        return changes
 
     def find_endpoint(self, key: RowKey) -> EndpointRow | None:
         """Return the endpoint with this key, or None if it does not exist."""
@@ -409,31 +275,6 @@ class ViewModel:
     def failure_tolerance(self, reachable_count: int) -> int:
         """Return how many more voters may fail, given that `reachable_count` voters are up."""
         return failure_tolerance(len(self.voters()), reachable_count, self.status)
-
-
-def _levels(first_minute: int, history: str, end_minute: int, minute_count: int) -> str:
-    """Return the part of a health history that covers `minute_count` minutes up to `end_minute`.
-
-    `history` has one character per minute, starting at `first_minute`. Its last character
-    applies to all later minutes too, and earlier minutes are "?".
-    """
-    offset = end_minute - minute_count + 1 - first_minute
-    levels = "?" * -offset + history[max(offset, 0) :]
-    return levels.ljust(minute_count, history[-1])[:minute_count]
-
-
-def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
-    """Return the fraction of endpoints that were up during a given minute, or None if unknown.
-
-    A health history has one character per minute, and `index` selects the minute. `series`
-    pairs each distinct history with the number of endpoints that have it.
-    """
-    samples = [(levels[index], weight) for levels, weight in series if levels[index] != "?"]
-    if not samples:
-        return None
-    # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
-    n_up = sum([weight if level > "5" else weight / 2 for level, weight in samples if level >= "5"])
-    return n_up / sum([weight for _, weight in samples])
 
 
 def _make_row_decoder(column_names: list[str]) -> Callable[[list[Any]], EndpointRow]:

@@ -24,7 +24,7 @@ _TRAILING_TIME_S = 30.0
 """A timeline continues this long after the resolution, to include its notification."""
 _START_SPREAD_S = 60.0
 """How far members may differ on the start of an incident that each of them opens by itself."""
-_MINOR_KINDS = frozenset({"published", "learned"})
+_MINOR_KINDS = frozenset({"published", "learned", "stall"})
 
 
 class _Fields(msgspec.Struct):

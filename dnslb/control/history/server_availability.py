@@ -15,6 +15,7 @@ from dnslb.model.grouping import group_by
 
 TIMELINE_SLICES = 168
 """For the default period of a week, each slice is an hour."""
+RECENT_OUTAGES_MAX = 10
 _LETTERS = {"down": "d", "partly-down": "p", "maintenance": "m", "up": "u"}
 _LETTERS_WORST_FIRST = "dpmu?"
 
@@ -99,4 +100,20 @@ def _summarize(
         "longest_outage_seconds": round(max(outages_s, default=0.0), 3),
         "timeline": "".join(timeline),
         "timeline_from": to_time(start_wall),
+        "recent_outages": _recent_outages(transitions),
     }
+
+
+def _recent_outages(transitions: Sequence[_Transition]) -> list[messages.ServerOutage]:
+    known = (step for step in transitions if step[1] not in (None, "unknown"))
+    periods = [next(steps) for _, steps in groupby(known, lambda step: step[1] == "down")]
+    end_walls = [*(wall for wall, _ in periods), None][1:]
+    outages = [
+        (start_wall, end_wall)
+        for (start_wall, state), end_wall in zip(periods, end_walls, strict=True)
+        if state == "down"
+    ]
+    return [
+        {"since": to_time(start_wall), "ended_at": None if end_wall is None else to_time(end_wall)}
+        for start_wall, end_wall in reversed(outages[-RECENT_OUTAGES_MAX:])
+    ]

@@ -19,6 +19,7 @@ from dnslbctl.console.forms.base import (
     format_command_line,
     parse_duration,
 )
+from dnslbctl.console.forms.overrides import EndpointForm
 from dnslbctl.console.forms.preview import (
     REASON_REQUIRED_MESSAGE,
     PreviewedForm,
@@ -26,7 +27,9 @@ from dnslbctl.console.forms.preview import (
     text_line,
     warning_line,
 )
-from dnslbctl.state.viewmodel import RowKey, ViewModel
+from dnslbctl.console.forms.scope import NO_SCOPE, EndpointScope, endpoint_scope
+from dnslbctl.state.balancer_model import RowKey
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import describe_override
 from dnslbctl.text.output import Line, clock, sanitize
 
@@ -38,21 +41,21 @@ EXTENSION_FIELDS = frozenset({"for", "reason"})
 class ClearOverrideForm(PreviewedForm):
     """The form that clears the override on an endpoint or site."""
 
-    subject: str = ""
-    """An endpoint of `lb`, or "site:NAME"."""
-    lb: str | None = None
+    scope: EndpointScope = NO_SCOPE
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        command: Command = {"kind": "clear", "subjects": [self.subject]}
-        return (command if self.lb is None else {**command, "lb": self.lb},)
+        return (self.scope.command("clear", values),)
 
 
-def build_clear_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
-    target_lines = _describe_override(key, override, model)
+def build_clear_form(
+    key: RowKey, override: messages.EndpointOverride, model: ViewModel
+) -> ClearOverrideForm:
     if site := override.get("site"):
-        return ClearOverrideForm("Clear", target_lines, (), "Clear", subject=f"site:{site}")
-    subject = override.get("subject", key[1])
-    return ClearOverrideForm("Clear", target_lines, (), "Clear", subject=subject, lb=key[0])
+        scope = EndpointScope(f"site:{site}")
+    else:
+        scope = endpoint_scope(key, model)._replace(subject=override.get("subject", key[1]))
+    target_lines = (*_describe_override(key, override, model), *scope.lines())
+    return ClearOverrideForm("Clear", target_lines, scope.fields(), "Clear", scope=scope)
 
 
 def _describe_override(
@@ -71,18 +74,26 @@ class ActiveDrainForm(Form):
 
     subject: str = ""
     lb: str | None = None
+    server_form: Form | None = None
+    """The form to delegate to when the user extends the drain to all names of the server."""
     clearing_form: Form | None = None
     """The form to delegate to when the user chooses to clear the drain."""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        """Return the commands to preview: none for an extension, which does not change DNS."""
-        if self.clearing_form is None or values["act"] != "clear":
-            return ()
-        return self.clearing_form.preview_commands({})
+        """Return the commands to preview: none for a mere extension, which does not change DNS."""
+        if self.clearing_form is not None and values["act"] == "clear":
+            return self.clearing_form.preview_commands(values)
+        if self.server_form is not None and values.get("which") == "server":
+            return self.server_form.preview_commands(values)
+        return ()
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         if self.clearing_form is not None and values["act"] == "clear":
-            return replace(self.clearing_form.evaluate({}, model), hidden_names=EXTENSION_FIELDS)
+            clear_values = {name: values[name] for name in values.keys() - EXTENSION_FIELDS}
+            evaluation = self.clearing_form.evaluate(clear_values, model)
+            return replace(evaluation, hidden_names=EXTENSION_FIELDS)
+        if self.server_form is not None and values.get("which") == "server":
+            return self.server_form.evaluate(values, model)
         subject = self.subject
         lb = self.lb
         reason = values["reason"]
@@ -129,10 +140,18 @@ def active_drain_form(key: RowKey, override: messages.EndpointOverride, model: V
         return delegate
     choices = (("clear", "clear the drain"), ("drain", "extend the drain"))
     fields = (
-        Field("act", "action", "clear", choices=choices),
+        Field("act", "action", choices=choices),
         Field("for", "duration", "2h", "from now: 30m, 2h, 1d, forever"),
         Field("reason", "reason", override["reason"]),
+        *delegate.fields,
     )
+    server_form = EndpointForm("", expiry_phrase="the drain expires", key=key, scope=delegate.scope)
     return ActiveDrainForm(
-        "Drained", delegate.target, fields, subject=subject, lb=drain["lb"], clearing_form=delegate
+        "Drained",
+        delegate.target,
+        fields,
+        subject=subject,
+        lb=drain["lb"],
+        server_form=server_form,
+        clearing_form=delegate,
     )

@@ -8,26 +8,41 @@ any other change has another id.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.approval_advice import (
+    IDS_PER_COMMAND_MAX,
+    SUGGESTED_ARGUMENTS_MAX,
+    approve_withdrawals_command,
+)
 from dnslbctl.console.forms.base import (
     Command,
     Field,
     FormEvaluation,
+    RowRequest,
     command_request,
     format_command_line,
 )
-from dnslbctl.console.forms.preview import PreviewedForm, text_line
+from dnslbctl.console.forms.preview import PreviewedForm, text_line, warning_line
 from dnslbctl.pages.changes import difference_lines, record_heading
+from dnslbctl.state.held_withdrawals import (
+    allows_bulk_approval,
+    describe_effects,
+    held_withdrawals,
+    id_batches,
+    removed_addresses,
+)
 from dnslbctl.state.viewmodel import ViewModel
-from dnslbctl.text.output import Line, count, sanitize
+from dnslbctl.text.output import Line, address_list, count, sanitize
 
 HELD_FAILBACK_KIND = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""
-CHANGE_IDS_MAX = 100
-"""The maximum number of change ids in one command."""
+_ACTION_FIELD = Field(
+    "act", "action", choices=(("approve", "approve: update DNS"), ("drop", "drop: keep DNS as is"))
+)
+_LISTED_MAX = 5
 
 
 @dataclass(frozen=True)
@@ -40,9 +55,28 @@ class ApprovalForm(PreviewedForm):
     For a failback, these are the sites or load balancers whose addresses await approval.
     """
 
+    def _selected_ids(self, values: Mapping[str, str]) -> tuple[str, ...]:
+        return self.ids[:1] if values.get("which") == "one" else self.ids
+
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        ids = self.ids[:1] if values.get("which") == "one" else self.ids
+        """Return a command for each id, or none if the daemon cannot preview that many."""
+        ids = self._selected_ids(values)
+        if len(ids) > IDS_PER_COMMAND_MAX:
+            return ()
         return [{"kind": values["act"], "subjects": [id_]} for id_ in ids]
+
+    def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
+        ids = {*self._selected_ids(values)}
+        changes = [change for change in model.held_changes() if change["id"] in ids]
+        if len(ids) > IDS_PER_COMMAND_MAX:
+            evaluation = _evaluate_batches(values["act"], changes, len(ids), model)
+        else:
+            evaluation = super().evaluate(values, model)
+        if values["act"] == "drop":
+            return _with_rejection_warning(evaluation, changes, model)
+        if len(ids) > SUGGESTED_ARGUMENTS_MAX:
+            return replace(evaluation, cli_line=_withdrawals_command(changes, model))
+        return evaluation
 
     def build_request(
         self, values: Mapping[str, str], commands: Sequence[Command], forced: Sequence[Command]
@@ -50,31 +84,95 @@ class ApprovalForm(PreviewedForm):
         """Combine all selected changes into a single request."""
         kind = values["act"]
         ids = [command["subjects"][0] for command in commands]
-        return FormEvaluation(format_command_line(kind, *ids), command_request(kind, ids))
+        cli_line = format_command_line(kind, *ids) if len(ids) <= SUGGESTED_ARGUMENTS_MAX else ""
+        return FormEvaluation(cli_line, command_request(kind, ids))
 
 
-_ACTION_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
+def _evaluate_batches(
+    kind: str, changes: Sequence[messages.Change], shown_count: int, model: ViewModel
+) -> FormEvaluation:
+    """Evaluate a decision that needs several requests; `changes` are those that are still held."""
+    if not changes:
+        return FormEvaluation("", command_request(kind, []), blocker="none of these is still held")
+    parts = tuple(
+        RowRequest(None, count(len(ids), "change"), command_request(kind, ids))
+        for ids in id_batches([change["id"] for change in changes])
+    )
+    effects = [text_line("DNS stays as it is for these records")]
+    if kind == "approve":
+        effects = [
+            text_line(f"DNS is updated for {count(len(changes), 'record')}"),
+            warning_line("approving overrides the safety check that held these changes"),
+        ]
+        if emptied_names := [change["name"] for change in changes if not change["after"]]:
+            effects.append(warning_line(f"records of {address_list(emptied_names, 3)} are deleted"))
+        if model.status["pauses"]:
+            effects.append(warning_line("paused names are not updated until you resume them"))
+    if obsolete_count := shown_count - len(changes):
+        effects.append(warning_line(f"skipped: {obsolete_count:,} that are no longer held"))
+    return FormEvaluation("", parts[0].request, (*effects,), needs_confirmation=True, parts=parts)
 
 
-def build_bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
-    """Build the form for exactly these held changes. `summary` is the alert's text, if any."""
+def _with_rejection_warning(
+    evaluation: FormEvaluation, changes: Sequence[messages.Change], model: ViewModel
+) -> FormEvaluation:
+    """Warn and require a confirmation if rejecting the changes leaves withdrawals undone."""
+    failures = [(c["name"], kept) for c in changes if (kept := _withdrawn_by(c, model))]
+    if evaluation.blocker or not failures:
+        return evaluation
+    addresses = sorted({address for _, failed in failures for address in failed})
+    names = sorted({name for name, _ in failures})
+    names_text = count(len(names), "name") if names[1:] else sanitize(names[0])
+    warnings = (
+        f"clients will keep getting {address_list(addresses, _LISTED_MAX)} for {names_text}",
+        "rejecting a change ends its alert, although nothing is fixed",
+    )
+    effects = (*map(warning_line, warnings), *evaluation.effects)
+    return replace(evaluation, effects=effects, needs_confirmation=True)
+
+
+def _withdrawn_by(change: messages.Change, model: ViewModel) -> set[str]:
+    """Return what a held withdrawal removes, or the failed addresses that another change does."""
+    if change.get("hold") == "withdrawal":
+        return removed_addresses(change)
+    balancer = model.lbs.get(change["name"])
+    rows = () if balancer is None else balancer.rows
+    failed = {row.address for row in rows if row.state == "down" or row.counts_as == "dead"}
+    return removed_addresses(change) & failed
+
+
+def _withdrawals_command(changes: Sequence[messages.Change], model: ViewModel) -> str:
+    """Return the `approve --withdrawals` that selects exactly these changes, or "" if none does."""
+    addresses = removed_addresses(*changes)
+    listed_addresses = addresses if len(addresses) <= SUGGESTED_ARGUMENTS_MAX else None
+    selection = filter(allows_bulk_approval, held_withdrawals(model.changes, listed_addresses))
+    if not changes or {c["id"] for c in selection} != {c["id"] for c in changes}:
+        return ""
+    return sanitize(approve_withdrawals_command(addresses))
+
+
+def build_bulk_approval_form(held_changes: Sequence[messages.Change]) -> ApprovalForm:
+    """Build the form for exactly these held changes, summed up by their effect."""
     title = f"Review {count(len(held_changes), 'held change')}"
-    target_lines = (text_line(sanitize(summary)),) if summary else ()
-    fields = (Field("act", "action", "drop", choices=_ACTION_CHOICES),)
+    target_lines: list[Line] = []
+    for text, names in describe_effects(held_changes):
+        target_lines += [text_line(text, "bold"), text_line(f"  {names}", "dim")]
     ids = tuple(change["id"] for change in held_changes)
-    return ApprovalForm(title, target_lines, fields, is_risky=True, ids=ids)
+    return ApprovalForm(title, (*target_lines,), (_ACTION_FIELD,), is_risky=True, ids=ids)
 
 
 def build_approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
-    other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
-    ids = (change["id"], *other_ids[: CHANGE_IDS_MAX - 1])
+    ids = (change["id"], *(c["id"] for c in model.held_changes() if c["id"] != change["id"]))
     reason_line: Line = [(sanitize(change["reason"]), "")]
     target_lines = (record_heading(change), *difference_lines(change), reason_line)
-    fields = [Field("act", "action", "drop", choices=_ACTION_CHOICES)]
-    if len(ids) > 1:
+    fields = [_ACTION_FIELD]
+    # Beyond that limit, the form could not show what the others do.
+    if 1 < len(ids) <= IDS_PER_COMMAND_MAX:
         scopes = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
         fields.insert(0, Field("which", "scope", "one", choices=scopes))
+    else:
+        ids = ids[:1]
     return ApprovalForm("Review a held change", target_lines, tuple(fields), is_risky=True, ids=ids)
 
 
@@ -82,7 +180,7 @@ def build_republish_form(alert: messages.Attention) -> ApprovalForm:
     """Build the form for the recovered addresses of an alert's sites or load balancers."""
     choices = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
     target_lines = (text_line(sanitize(alert["sentence"])),)
-    fields = (Field("act", "action", "approve", choices=choices),)
+    fields = (Field("act", "action", choices=choices),)
     ids = tuple(alert["about"].get("held") or [alert["subject"]])
     return ApprovalForm("Review recovered addresses", target_lines, fields, ids=ids)
 
@@ -104,5 +202,5 @@ def build_release_form(name: str) -> ReleaseForm:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
     explanation = " is no longer configured; its records are still in DNS"
     target_lines: tuple[Line, ...] = ([(sanitize(name), "bold"), (explanation, "")],)
-    fields = (Field("records", "records", "keep", choices=choices),)
+    fields = (Field("records", "action", choices=choices),)
     return ReleaseForm("Release a name", target_lines, fields, "Release", is_risky=True, name=name)

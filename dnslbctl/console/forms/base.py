@@ -22,6 +22,8 @@ COMMAND_TIMEOUT_S = 30.0
 Command = messages.CommandRequest
 CONFIRM = "confirm"
 """The name of the field that confirms a risky command."""
+ADVANCED = "advanced"
+"""The key that a form's values have once the user has asked for its advanced fields."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,9 +35,17 @@ class Field:
     value: str = ""
     hint: str = ""
     choices: tuple[tuple[str, str], ...] = ()
-    """The (value, label) options; empty for a free-text field."""
+    """The (value, label) options; empty for a free-text field.
+
+    If `value` is not among them, the user must choose one. That is the rule wherever an option can
+    resolve a critical alert, or leave a failed address in DNS.
+    """
     skips_focus: bool = False
     """Whether the default is nearly always right, so that the initial focus skips this field."""
+    is_advanced: bool = False
+    """Whether the field is hidden until the user asks for it."""
+    is_costly: bool = False
+    """Whether only the selected option is previewed, because another may cover many names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +112,22 @@ class Form(ABC):
         """Return the commands that the daemon should preview for these values."""
         return ()
 
+    def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
+        """Describe the current state of the form's target; if empty, `Form.target` is shown."""
+        return ()
+
+    def evaluate_input(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
+        """Evaluate the values, or ask for a choice that the user has not made yet."""
+        for field in self.fields:
+            if field.choices and values[field.name] not in dict(field.choices):
+                hint = f"choose the {field.label} with the arrow keys"
+                target = self.describe_target(model)
+                return FormEvaluation("", FormRequest("", {}), input_error=hint, target=target)
+        return self.evaluate(values, model)
+
     @abstractmethod
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        """Evaluate the entered values against the daemon's current state."""
+        """Evaluate the entered values, with every choice made, against the daemon's state."""
 
 
 @dataclass(frozen=True, slots=True)

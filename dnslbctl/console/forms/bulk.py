@@ -1,4 +1,4 @@
-"""Forms that drain, force or clear several endpoints at once. No I/O.
+"""Forms that drain, force or clear several endpoints or servers at once. No I/O.
 
 Endpoints for which the daemon would refuse the command are skipped, and the rest are applied.
 """
@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from dnslbctl.console.forms.base import Command, FormEvaluation
 from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
-from dnslbctl.state.viewmodel import RowKey, ViewModel
-from dnslbctl.text.output import Line, count
+from dnslbctl.state.balancer_model import RowKey
+from dnslbctl.state.server_index import ServerKey
+from dnslbctl.state.viewmodel import ViewModel
+from dnslbctl.text.output import Line, address_list, count
 
 
 @dataclass(frozen=True)
@@ -46,7 +49,7 @@ class BulkOverrideForm(PreviewedForm):
     def build_request(
         self, values: Mapping[str, str], commands: Sequence[Command], forced: Sequence[Command]
     ) -> FormEvaluation:
-        """Build a separate request for each endpoint."""
+        """Build a separate request for each endpoint or server."""
         requests = [
             build_row_request(values, command, insist=command in forced) for command in commands
         ]
@@ -55,26 +58,34 @@ class BulkOverrideForm(PreviewedForm):
         return FormEvaluation(requests[0][1] + suffix, row_requests[0].request, parts=row_requests)
 
 
-def build_bulk_drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    fields = (REASON, DURATION)
-    return BulkOverrideForm(
-        *("Drain endpoints", (), fields, "Drain"),
-        is_risky=True,
-        expiry_phrase="the drains expire",
-        row_keys=tuple(keys),
-        kind="drain",
+@dataclass(frozen=True)
+class BulkServerForm(BulkOverrideForm):
+    """The form that applies one kind of override to several servers, each in all its names."""
+
+    addresses: tuple[str, ...] = ()
+
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
+        kind = values.get("kind", self.kind)
+        return [{"kind": kind, "subjects": [address]} for address in self.addresses]
+
+    def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
+        addresses_text = f": {address_list(self.addresses, 3)}"
+        return ([(count(len(self.addresses), "server"), "bold"), (addresses_text, "")],)
+
+
+def build_bulk_form(command: str, keys: Sequence[RowKey | ServerKey]) -> BulkOverrideForm:
+    """Build the form for the command "drain", "force" or "clear"."""
+    addresses = tuple(key.address for key in keys if isinstance(key, ServerKey))
+    label = command.capitalize()
+    noun = "overrides" if command == "clear" else "servers" if addresses else "endpoints"
+    fields = {"drain": (REASON, DURATION), "force": build_force_fields(is_up=True), "clear": ()}
+    make_form = partial(BulkServerForm, addresses=addresses) if addresses else BulkOverrideForm
+    return make_form(
+        f"{label} {noun}",
+        fields=fields[command],
+        submit_label=label,
+        is_risky=command != "clear",
+        expiry_phrase=f"the {'drains' if command == 'drain' else 'overrides'} expire",
+        row_keys=tuple(key for key in keys if isinstance(key, tuple)),
+        kind=command,
     )
-
-
-def build_bulk_force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    fields = build_force_fields("force-down")
-    return BulkOverrideForm(
-        *("Force endpoints", (), fields, "Force"),
-        is_risky=True,
-        expiry_phrase="the overrides expire",
-        row_keys=tuple(keys),
-    )
-
-
-def build_bulk_clear_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    return BulkOverrideForm("Clear overrides", (), (), "Clear", row_keys=tuple(keys), kind="clear")

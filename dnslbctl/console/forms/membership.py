@@ -7,14 +7,17 @@ command again against its own log.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from ipaddress import IPv6Address
 from operator import itemgetter
 
 from dnslb.api import messages
 from dnslb.api.quorum import majority, why_cannot_leave
 from dnslbctl.client import split_address
 from dnslbctl.console.forms.base import (
+    ADVANCED,
     Field,
     Form,
     FormEvaluation,
@@ -30,6 +33,7 @@ from dnslbctl.text.output import Line, sanitize
 RAFT_PATH = "/raft"
 PREVIOUS_INDEX = "previous_index"
 INDEX_DIGITS_MAX = 18
+DEFAULT_RAFT_PORT = 3648
 _INDEX = Field(PREVIOUS_INDEX, "prev. index", "0", "0 skips the index check", skips_focus=True)
 NOT_RAFT_MESSAGE = "membership commands need Raft; this instance uses election = {election}"
 
@@ -120,24 +124,27 @@ class AddMemberForm(Form):
     """The form that adds a member. `command` is "add_voter" or "add_nonvoter"."""
 
     command: str = "add_voter"
+    default_port: int = DEFAULT_RAFT_PORT
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         id_ = values["id"]
-        address = values["address"]
+        address = _with_port(values["address"], self.default_port)
         index, index_error, index_note = _parse_previous_index(values)
-        cli_args = (id_ or "ID", address or "HOST:PORT", index)
+        shows_index = ADVANCED in values
+        cli_args = [id_ or "ID", address or "HOST:PORT", *([index] if shows_index else [])]
         cli_line = format_command_line("raft", self.command, *cli_args)
         request = raft_request(self.command, id_, address, index)
         input_error = index_error
         if not id_ or not _is_address(address):
-            input_error = "enter the member's id and its Raft address (HOST:PORT)"
+            input_error = "enter the member's id and its Raft address (HOST or HOST:PORT)"
         member = model.member(id_)
         address_owner = next((m for m in model.members if m["address"] == address), None)
         if address_owner is not None and address_owner["id"] != id_:
             blocker = f"{sanitize(address)} is already used by {sanitize(address_owner['id'])}"
             return FormEvaluation(cli_line, request, (), input_error, blocker)
         effects = self._describe_effects(id_, address, member, model)
-        return FormEvaluation(cli_line, request, (*effects, index_note), input_error)
+        effects += [index_note] if shows_index else []
+        return FormEvaluation(cli_line, request, tuple(effects), input_error)
 
     def _describe_effects(
         self, id_: str, address: str, member: messages.Member | None, model: ViewModel
@@ -169,18 +176,39 @@ def _is_address(text: str) -> bool:
     return True
 
 
+def _with_port(address: str, port: int) -> str:
+    """Add the port to a host name or an IP address, and return any other text as it is."""
+    host = address.removeprefix("[").removesuffix("]")
+    if ":" not in host:
+        return f"{address}:{port}" if host else address
+    try:
+        return f"[{IPv6Address(host)}]:{port}"
+    except ValueError:
+        return address
+
+
+def _usual_port(members: Sequence[messages.Member]) -> int:
+    """Return the Raft port that most members use."""
+    ports = Counter(split_address(m["address"])[1] for m in members if _is_address(m["address"]))
+    return ports.most_common(1)[0][0] if ports else DEFAULT_RAFT_PORT
+
+
 def build_add_member_form(model: ViewModel, command: str) -> AddMemberForm:
     """Build the form that adds a member; for a voter, prefill it with an existing non-voter."""
     nonvoters = [m for m in model.members if m["suffrage"] != "voter"]
     suggestion = nonvoters[0] if nonvoters and command == "add_voter" else None
+    port = _usual_port(model.members)
+    address_hint = f"10.20.4.5 (default port {port})"
     fields = (
         Field("id", "id", suggestion["id"] if suggestion else "", "fra-4"),
-        Field("address", "address", suggestion["address"] if suggestion else "", "10.20.4.5:3648"),
-        _INDEX,
+        Field("address", "address", suggestion["address"] if suggestion else "", address_hint),
+        replace(_INDEX, is_advanced=True),
     )
     target_lines = (text_line("start the new member first, without --raft-bootstrap", "dim"),)
     submit_label = "Add voter" if command == "add_voter" else "Add non-voter"
-    return AddMemberForm(submit_label, target_lines, fields, submit_label, command=command)
+    return AddMemberForm(
+        submit_label, target_lines, fields, submit_label, command=command, default_port=port
+    )
 
 
 @dataclass(frozen=True)

@@ -22,8 +22,10 @@ from dnslbctl.console.forms.preview import (
     text_line,
     warning_line,
 )
+from dnslbctl.console.forms.scope import NO_SCOPE, EndpointScope, endpoint_scope
 from dnslbctl.pages.changes import summarize_address_diff
-from dnslbctl.state.viewmodel import EndpointRow, RowKey, ViewModel
+from dnslbctl.state.balancer_model import EndpointRow, RowKey
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import describe_override
 from dnslbctl.text.output import Line, count, format_expiry, sanitize
 
@@ -35,9 +37,13 @@ _LIST_ITEMS_MAX = 5
 
 @dataclass(frozen=True)
 class EndpointForm(PreviewedForm):
-    """The base of forms for a single endpoint, which may be removed while the form is open."""
+    """The form that drains or forces an endpoint, which may be removed while the form is open."""
 
     key: RowKey = ("", "")
+    scope: EndpointScope = NO_SCOPE
+
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
+        return (self.scope.command(values.get("kind", "drain"), values),)
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
         """Describe the endpoint's current state, and any override that this one would replace."""
@@ -53,31 +59,22 @@ class EndpointForm(PreviewedForm):
             (f", {model.describe_dns_state(lb, row)}", ""),
         ]
         if row.override is None:
-            return (state_line,)
+            return state_line, *self.scope.lines()
         summary = sanitize(describe_override(row.override, model.timestamp))
-        return state_line, [("replaces the override: ", ""), (summary, "held")]
+        return state_line, [("replaces the override: ", ""), (summary, "held")], *self.scope.lines()
 
 
-@dataclass(frozen=True)
-class DrainForm(EndpointForm):
-    """The form that drains an endpoint, or optionally its whole `site`."""
-
-    expiry_phrase: str = "the drain expires"
-    site: str = ""
-
-    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        if values.get("which") == "site":
-            return ({"kind": "drain", "subjects": [f"site:{self.site}"]},)
-        lb, id_ = self.key
-        return ({"kind": "drain", "subjects": [id_], "lb": lb},)
-
-
-def build_drain_form(key: RowKey, row: EndpointRow) -> DrainForm:
-    fields: tuple[Field, ...] = (REASON, DURATION)
-    if row.site:
-        scopes = (("endpoint", "this endpoint"), ("site", f"all of site {sanitize(row.site)}"))
-        fields = (*fields, Field("which", "scope", "endpoint", choices=scopes))
-    return DrainForm("Drain", (), fields, "Drain", is_risky=True, key=key, site=row.site or "")
+def build_drain_form(key: RowKey, row: EndpointRow, model: ViewModel) -> EndpointForm:
+    scope = endpoint_scope(key, model)._replace(site=row.site or "")
+    return EndpointForm(
+        "Drain",
+        fields=(REASON, DURATION, *scope.fields()),
+        submit_label="Drain",
+        is_risky=True,
+        expiry_phrase="the drain expires",
+        key=key,
+        scope=scope,
+    )
 
 
 @dataclass(frozen=True)
@@ -95,23 +92,23 @@ def build_drain_site_form(site: str) -> DrainSiteForm:
     return DrainSiteForm("Drain", target, (REASON, DURATION), "Drain", is_risky=True, site=site)
 
 
-@dataclass(frozen=True)
-class ForceForm(EndpointForm):
-    expiry_phrase: str = "the override expires"
-
-    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        lb, id_ = self.key
-        return ({"kind": values["kind"], "subjects": [id_], "lb": lb},)
-
-
-def build_force_fields(default_kind: str) -> tuple[Field, ...]:
-    state_field = Field("kind", "state", default_kind, choices=FORCE_CHOICES)
+def build_force_fields(*, is_up: bool) -> tuple[Field, ...]:
+    """Return the fields of a force. Forcing up is never preselected: it can publish a failure."""
+    state_field = Field("kind", "state", "force-down" if is_up else "", choices=FORCE_CHOICES)
     return state_field, REASON, Field("for", "duration", "1h", "30m, 2h, 1d, forever")
 
 
-def build_force_form(key: RowKey, row: EndpointRow) -> ForceForm:
-    fields = build_force_fields("force-down" if row.state == "up" else "force-up")
-    return ForceForm("Force", (), fields, "Force", is_risky=True, key=key)
+def build_force_form(key: RowKey, row: EndpointRow, model: ViewModel) -> EndpointForm:
+    scope = endpoint_scope(key, model)
+    return EndpointForm(
+        "Force",
+        fields=(*build_force_fields(is_up=row.state == "up"), *scope.fields()),
+        submit_label="Force",
+        is_risky=True,
+        expiry_phrase="the override expires",
+        key=key,
+        scope=scope,
+    )
 
 
 class PauseForm(Form):

@@ -24,11 +24,12 @@ from dnslbctl.console.forms.base import (
     format_command_line,
     parse_duration,
 )
+from dnslbctl.state.server_index import ServerKey
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, clock, sanitize
 
 REASON_REQUIRED_MESSAGE = "enter a reason; other operators will see it"
-_LOADING_PREVIEW = "loading the preview"
+LOADING_PREVIEW = "loading the preview"
 UNKNOWN_PREVIEW: messages.Preview = {
     "effects": [
         {"text": "no preview: this daemon cannot predict the command's effect", "warns": True}
@@ -64,9 +65,19 @@ def preview_cache_key(commands: Sequence[Command]) -> bytes:
     return encode(commands)
 
 
-def commands_per_choice(form: Form) -> Iterator[Sequence[Command]]:
-    """Yield the commands for every combination of the form's choices."""
-    options = [[value for value, _ in field.choices] or [field.value] for field in form.fields]
+def commands_per_choice(
+    form: Form, selected: Mapping[str, str] | None = None
+) -> Iterator[Sequence[Command]]:
+    """Yield the commands for every combination of the form's choices.
+
+    For a costly field, only its `selected` value counts, or else its default.
+    """
+    options = [
+        [value for value, _ in field.choices]
+        if field.choices and not field.is_costly
+        else [(selected or {}).get(field.name, field.value)]
+        for field in form.fields
+    ]
     names = [field.name for field in form.fields]
     for values in product(*options):
         if commands := form.preview_commands(dict(zip(names, values, strict=True))):
@@ -94,16 +105,12 @@ class PreviewedForm(Form):
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         """Return the commands to preview, each with one subject and without reason or duration."""
 
-    def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        """Describe the current state of the form's target; if empty, `Form.target` is shown."""
-        return ()
-
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         commands = self.preview_commands(values)
         preview = model.previews.get(preview_cache_key(commands))
         if preview is None:
             draft = self.build_request(values, commands, ())
-            return replace(draft, input_error=_LOADING_PREVIEW, target=self.describe_target(model))
+            return replace(draft, input_error=LOADING_PREVIEW, target=self.describe_target(model))
         cmds = [command for i, command in enumerate(commands) if i not in preview["left_out"]]
         effects = [*map(_effect_line, preview["effects"])]
         input_error = ""
@@ -153,4 +160,5 @@ def build_row_request(
     options = {"for": duration.text} if "for" in values else {}
     yes_flag = "" if insist else None
     cli_line = format_command_line(*args, lb=lb, yes=yes_flag, reason=reason, **options)
-    return RowRequest((lb, subject), sanitize(subject), request), cli_line
+    row_key = ServerKey(subject) if lb is None else (lb, subject)
+    return RowRequest(row_key, sanitize(subject), request), cli_line

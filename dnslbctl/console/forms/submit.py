@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Hashable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from dnslb.api.text import and_more
 from dnslbctl.client import Failed, Refused, Unreached
 from dnslbctl.console.forms import membership
 
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
 
 PARALLEL_REQUESTS_MAX = 8
 """The maximum number of concurrent requests. Each blocks until its command has taken effect."""
+_SENTENCES_MAX = 3
+"""How many sentences to show from each of several replies."""
 
 
 class Outcome(NamedTuple):
@@ -43,7 +46,9 @@ async def send(connection: DaemonConnection, evaluation: FormEvaluation) -> Sequ
                 reply_texts = await _send(connection, row_request.request, evaluation.wait_s)
             except Failed as error:
                 return error
-        return Outcome("; ".join(reply_texts), row_key=row_request.row_key)
+        omitted_note = and_more(len(reply_texts) - _SENTENCES_MAX, " (", ")")
+        text = "; ".join(reply_texts[:_SENTENCES_MAX]) + omitted_note
+        return Outcome(text, row_key=row_request.row_key)
 
     results = await asyncio.gather(*map(send_row_request, evaluation.parts))
     failures = [result for result in results if isinstance(result, Failed)]

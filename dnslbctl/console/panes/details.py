@@ -10,14 +10,19 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
+from dnslbctl.console.panes.folded_rows import FoldKey
+from dnslbctl.console.panes.steered_rows import SteeredKey, find_steered, steered_lines
 from dnslbctl.console.rows import CHANGES, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
-from dnslbctl.pages.changes import change_lines
+from dnslbctl.pages.changes import change_lines, folded_change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
 from dnslbctl.pages.events import event_detail_lines
 from dnslbctl.pages.members import cluster_line, member_lines
+from dnslbctl.pages.servers import server_lines
 from dnslbctl.pages.why import balancer_lines
-from dnslbctl.state.viewmodel import RowKey
+from dnslbctl.state.balancer_model import RowKey
+from dnslbctl.state.held_withdrawals import held_withdrawals
+from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text.output import Line, sanitize
 
 VotesByAgent = Mapping[str, messages.AgentVote]
@@ -30,7 +35,7 @@ def alert_details(
 ) -> list[Line]:
     if (alert := formatter.find_alert(alert_key)) is None:
         return []
-    key_hint = ("enter", "to list the failed endpoints") if alert["kind"] == OUTAGE_KIND else None
+    key_hint = ("enter", "to list the failures") if alert["kind"] == OUTAGE_KIND else None
     if action_label := formatter.action_label(alert):
         key_hint = ("x", f"to {action_label.lower()} it")
         if action_label == TROUBLESHOOT_LABEL:
@@ -39,12 +44,29 @@ def alert_details(
     return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message_lines)
 
 
-def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: VotesByAgent) -> list[Line]:
-    """Return the details of an endpoint, or of a load balancer if `key` is a name.
+def server_details(formatter: RowFormatter, address: str, *, is_page: bool = False) -> list[Line]:
+    """Return the details of a server. A page has no key hint, because it takes no commands."""
+    model = formatter.model
+    if (server := model.servers.find(address)) is None:
+        return []
+    withdrawals = [] if is_page else held_withdrawals(model.changes, (address,))
+    held_count = sum(not change.get("rejected") for change in withdrawals)
+    return server_lines(server, held_count, model.servers.names_of(address), formatter)
+
+
+def endpoint_details(
+    formatter: RowFormatter, key: RowKey | str | ServerKey | SteeredKey, votes: VotesByAgent
+) -> list[Line]:
+    """Return the details of a row of the Endpoints pane; a string is a load balancer's name.
 
     `votes` holds each agent's detailed vote, and is empty until those have been fetched.
     """
     model = formatter.model
+    if isinstance(key, ServerKey):
+        return server_details(formatter, key.address)
+    if isinstance(key, SteeredKey):
+        entry = find_steered(model.status, key.name)
+        return [] if entry is None else steered_lines(entry)
     if isinstance(key, str):
         if (balancer := model.lbs.get(key)) is None:
             return []
@@ -57,8 +79,10 @@ def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: VotesByA
     return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
 
 
-def change_details(formatter: RowFormatter, change_id: str) -> list[Line]:
-    change = formatter.model.newest_by_id.get(change_id)
+def change_details(formatter: RowFormatter, key: str | FoldKey) -> list[Line]:
+    if fold := formatter.change_folds.find(key):
+        return folded_change_lines(fold.items, formatter.state_label(fold.items[0]))
+    change = formatter.model.newest_by_id.get(str(key))
     if change is None:
         return []
     return change_lines(change, formatter.state_label(change), *CHANGES[change["state"]], formatter)

@@ -24,14 +24,16 @@ _GLOBAL_HINTS: tuple[KeyHint, ...] = (
     ("?", "Help", "help"),
     ("q", "Quit", "quit"),
 )
-_OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
-"""Key hints that are shown only if there is room."""
+_MARK_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
+_HISTORY_HINTS: tuple[KeyHint, ...] = (("i", "Incidents", "incidents"), ("u", "Uptime", "uptime"))
+_DROP_ORDER = ("palette", "pause", "why", "filter", "force", "uptime", "incidents")
+"""The actions whose hints are left out, in this order, until the key bar fits."""
 _WHY_HINT = ("w", "Why", "why")
 _PAUSE_HINT = ("p", "Pause", "pause")
 _OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
-    "now": (_WHY_HINT, _PAUSE_HINT),
-    "endpoints": (*_OVERRIDE_HINTS, _WHY_HINT, _PAUSE_HINT),
+    "now": (*_HISTORY_HINTS, _WHY_HINT, _PAUSE_HINT),
+    "endpoints": (*_OVERRIDE_HINTS, ("b", "By server", "view"), _WHY_HINT, _PAUSE_HINT),
     "members": (
         ("a", "Add voter", "add_voter"),
         ("t", "Transfer", "transfer"),
@@ -39,10 +41,11 @@ _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
         ("r", "Remove", "remove"),
     ),
     "changes": (("x", REVIEW_LABEL, "decide"), _WHY_HINT, _PAUSE_HINT, ("S", "Sync", "sync")),
-    "events": (_WHY_HINT, _PAUSE_HINT),
+    "events": (*_HISTORY_HINTS, _WHY_HINT, _PAUSE_HINT),
 }
 _MULTISELECT_ACTIONS = ("drain", "force", "clear", "decide")
-_READ_ONLY_ACTIONS = ("why",)
+_OFFLINE_ACTIONS = ("why", "decide", "view")
+_READ_ONLY_ACTIONS = ("why", "view", "incidents", "uptime")
 
 
 class BarRenderer:
@@ -126,24 +129,37 @@ class BarRenderer:
         of marked rows.
         """
         hints = self._hints(pane, uses_raft=uses_raft, step=step, marked=marked)
+        hints = self._fit_hints((*hints, *_GLOBAL_HINTS), width)
+        extras = [hint for hint in _HISTORY_HINTS if hint not in _HINTS_BY_PANE[pane]]
+        if pane in ("endpoints", "changes") and not self._read_only:
+            extras += _MARK_HINTS
         text = Text(no_wrap=True, overflow="crop")
-        extras = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
-        for key, label, action in (*hints, *_GLOBAL_HINTS, *extras):
-            works_offline = (key, label, action) in _GLOBAL_HINTS or action in ("why", "decide")
+        for key, label, action in (*hints, *extras):
+            works_offline = (key, label, action) in _GLOBAL_HINTS or action in _OFFLINE_ACTIONS
             is_disabled = not is_online and not works_offline
             fitting_text = text.copy()
             text.append(" ")
             self._append_clickable(text, key, "off" if is_disabled else "key", action)
             self._append_clickable(text, f" {label} ", "off" if is_disabled else "", action)
-            if text.cell_len > width:
+            if text.cell_len > width + 1:  # The last blank may be cut off.
                 return fitting_text
         return text
+
+    @staticmethod
+    def _fit_hints(hints: tuple[KeyHint, ...], width: int) -> tuple[KeyHint, ...]:
+        for dropped_action in _DROP_ORDER:
+            if sum(len(key) + len(label) + 3 for key, label, _ in hints) <= width + 1:
+                break
+            hints = tuple(hint for hint in hints if hint[2] != dropped_action)
+        return hints
 
     def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[KeyHint, ...]:
         """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
         hints = _HINTS_BY_PANE[pane] if pane != "members" or uses_raft else ()
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
+        if self._formatter.shows_servers:
+            hints = tuple((k, "By name" if a == "view" else w, a) for k, w, a in hints)
         if marked:
             hints = tuple(
                 (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints

@@ -8,12 +8,16 @@ from typing import Any
 
 from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.panes import row_filter_sort
+from dnslbctl.console.panes.folded_rows import FoldedRows
 from dnslbctl.console.panes.multiselect import MarkedRows
+from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.rowlist import RowList
-from dnslbctl.state.viewmodel import RowKey
+from dnslbctl.state.balancer_model import RowKey
+from dnslbctl.state.folding import fold_changes, fold_events
+from dnslbctl.state.server_index import ServerKey
 
 _PARTS_BY_PANE = {
     "now": {"status"},
@@ -26,7 +30,7 @@ _PARTS_BY_PANE = {
 
 
 def _is_endpoint(key: Hashable) -> bool:
-    return isinstance(key, tuple)
+    return isinstance(key, tuple | ServerKey)
 
 
 class PaneManager:
@@ -39,9 +43,14 @@ class PaneManager:
         """The name of the pane that has the focus."""
         self.marks = {
             "endpoints": MarkedRows(self._endpoint_exists),
-            "changes": MarkedRows(self._is_held_change),
+            "changes": MarkedRows(self._is_held_change, fmt.change_folds.item_keys),
         }
         """The marked rows of each pane that supports multiple selection."""
+        self._folds: dict[str, FoldedRows[Any]] = {
+            "changes": fmt.change_folds,
+            "events": fmt.event_folds,
+        }
+        self._has_chosen_view = False
         self._stale_panes: set[str] = set()
         """The panes whose row lists must be rebuilt."""
         self._sorts = {pane: next(iter(orders)) for pane, orders in row_filter_sort.SORTS.items()}
@@ -64,7 +73,8 @@ class PaneManager:
                 partial(pane_columns, name, self._fmt),
                 styler,
                 is_most_urgent=_is_endpoint if name == "endpoints" else None,
-                marked_keys=self.marks[name].keys if name in self.marks else (),
+                marked_keys=self.marks.get(name, ()),
+                on_move=partial(self._extend_range, name),
                 clock=clock,
                 name=name,
             )
@@ -84,11 +94,49 @@ class PaneManager:
         return lb_keys or ([] if balancer is None else balancer.ordered_keys)
 
     def _endpoint_exists(self, key: Hashable) -> bool:
+        if isinstance(key, ServerKey):
+            return self._model.servers.find(key.address) is not None
         return isinstance(key, tuple) and self._model.find_endpoint(key) is not None
 
     def _is_held_change(self, key: Hashable) -> bool:
         change = self._model.newest_by_id.get(str(key))
         return change is not None and change["state"] == "held"
+
+    def _extend_range(self, pane: str) -> None:
+        if (marks := self.marks.get(pane)) is not None and marks.is_range_open:
+            rows = self.panes[pane].rows
+            marks.extend_range(rows.keys, rows.key)
+            self.paint_subtitle(pane)
+
+    def close_ranges(self) -> None:
+        """Stop extending the marks with the cursor."""
+        for pane, marks in self.marks.items():
+            if marks.is_range_open:
+                marks.close_range()
+                self.paint_subtitle(pane)
+
+    def choose_first_view(self) -> bool:
+        """Start with the servers if names outnumber them, and return whether that happened now.
+
+        Later updates never switch the view.
+        """
+        if self._has_chosen_view or not self._model.lbs:
+            return False
+        self._has_chosen_view = True
+        self._fmt.shows_servers = self._model.servers.are_shared
+        return self._fmt.shows_servers
+
+    def switch_view(self) -> None:
+        """Switch the Endpoints pane between names and servers, and drop its marks."""
+        self._has_chosen_view = True
+        self._fmt.shows_servers = not self._fmt.shows_servers
+        marks = self.marks["endpoints"]
+        marks.unmark([*marks.keys])
+        rows = self.panes["endpoints"].rows
+        rows.show_rows((), by_user=True)  # The old rows do not fit the new columns.
+        rows.lay_out_columns()
+        self.rebuild("endpoints")
+        rows.action_edge(to_end=False)
 
     def update(self, changed_parts: set[str], *, all_visible: bool, is_covered: bool) -> None:
         """Update the lists after the view model changed in `changed_parts`.
@@ -119,12 +167,30 @@ class PaneManager:
     def _sorted_row_keys(self, pane: str) -> list[Hashable]:
         text = self.filters_by_pane.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
-        pane_widget = self.panes[pane]
         order = self._sorts.get(pane, "")
-        pane_widget.rows.sort_column_title = row_filter_sort.SORTS[pane][order] if order else ""
-        if pane == "endpoints":
-            return row_filter_sort.endpoint_keys(self._model, terms, order, self._fmt.folded_lbs)
-        return row_filter_sort.ROW_KEY_FUNCTIONS[pane](self._model, terms, order)
+        self.panes[pane].rows.sort_column_title = self._sort_columns(pane).get(order, "")
+        model = self._model
+        match pane:
+            case "now":
+                return row_filter_sort.alert_keys(model, terms)
+            case "endpoints" if self._fmt.shows_servers:
+                return row_filter_sort.server_keys(model, terms, order)
+            case "endpoints":
+                return row_filter_sort.endpoint_keys(model, terms, order, self._fmt.folded_lbs)
+            case "members":
+                return row_filter_sort.member_keys(model, terms, order)
+            case "changes":
+                changes = row_filter_sort.matching_changes(model, terms, order)
+                return self._fmt.change_folds.list_keys(fold_changes(changes))
+            case _:
+                events = row_filter_sort.matching_events(model, terms)
+                is_cut = model.events and model.events[0]["seq"] > 1
+                cut_at = model.events[0].get("at") if is_cut else None
+                return self._fmt.event_folds.list_keys(fold_events(events, cut_at))
+
+    def _sort_columns(self, pane: str) -> dict[str, str]:
+        shows_servers = pane == "endpoints" and self._fmt.shows_servers
+        return row_filter_sort.SORTS.get("servers" if shows_servers else pane, {})
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -132,7 +198,8 @@ class PaneManager:
         marks = self.marks.get(pane)
         subtitle = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
-            subtitle = f"{len(marks)} marked (esc unmarks){'; ' if subtitle else ''}{subtitle}"
+            hint = "move to extend, v ends" if marks.is_range_open else "esc unmarks"
+            subtitle = f"{len(marks)} marked ({hint}){'; ' if subtitle else ''}{subtitle}"
         self.panes[pane].set_subtitle(subtitle)
 
     def set_filter(self, text: str) -> None:
@@ -147,23 +214,40 @@ class PaneManager:
             self.rebuild(self.active)
 
     def sort_by(self, pane: str, heading: str) -> None:
-        for sort_order, column in row_filter_sort.SORTS.get(pane, {}).items():
+        for sort_order, column in self._sort_columns(pane).items():
             if column == heading:
                 self._sorts[pane] = sort_order
                 self.rebuild(pane)
 
     def action_fold(self, should_fold: bool) -> None:
         key = self.active_rows.key
-        if self.active != "endpoints" or key is None:
+        if (folds := self._folds.get(self.active)) is not None:
+            self.active_rows.select(folds.set_expanded(key, not should_fold))
+            self.rebuild(self.active)
+            return
+        if self.active != "endpoints" or key is None or isinstance(key, ServerKey | SteeredKey):
             return
         name = key[0] if isinstance(key, tuple) else str(key)
         (self._fmt.folded_lbs.add if should_fold else self._fmt.folded_lbs.discard)(name)
         self.active_rows.select(name)
         self.rebuild("endpoints")
 
+    def toggle_fold(self) -> None:
+        """Expand the selected load balancer or folded row, or collapse it if it is expanded."""
+        key = self.active_rows.key
+        folds = self._folds.get(self.active)
+        self.action_fold(
+            key not in self._fmt.folded_lbs if folds is None else folds.is_expanded(key)
+        )
+
     def select_for_alert(self, pane: str, row_key: Hashable, alert_key: tuple[str, str]) -> None:
         """Select a row in a pane, and remember which alert led there."""
         alert = self._fmt.find_alert(alert_key)
+        if pane in self._folds and row_key not in self.panes[pane].rows.keys:
+            row_key = self._folds[pane].fold_containing(row_key)
+        elif isinstance(row_key, tuple) and self._fmt.shows_servers:
+            row = self._model.find_endpoint(row_key)
+            row_key = row and ServerKey(row.address)
         if self.panes[pane].rows.select(row_key) and alert is not None:
             self._alert_jumps_by_pane[pane] = (row_key, alert_key, alert["since"])
 

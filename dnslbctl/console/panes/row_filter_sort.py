@@ -1,18 +1,22 @@
-"""Filters and sorts the rows of each pane, returning their keys. No I/O.
+"""Filters and sorts the rows of each pane. No I/O.
 
 A filter is a list of words that must all occur in a row's text, in any order and ignoring case.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
+from dnslb.api.servers import sort_servers
+from dnslbctl.console.panes.steered_rows import steered_keys, steered_search_text
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.state.balancer_model import BalancerModel, RowKey
 from dnslbctl.state.quorum import is_unreachable
-from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, RowKey, ViewModel
+from dnslbctl.state.server_index import ServerKey
+from dnslbctl.state.viewmodel import OPEN_STATES, ViewModel
 from dnslbctl.text.display_terms import event_label
 
 PANES = ("now", "endpoints", "members", "changes", "events")
@@ -22,9 +26,11 @@ SORT_NEWEST_FIRST = "newest first"
 SORTS: dict[str, dict[str, str]] = {
     "endpoints": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "endpoint", SORT_NEWEST_FIRST: "age"},
     "members": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "member"},
+    "servers": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "server", SORT_NEWEST_FIRST: "age"},
     "changes": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "record", SORT_NEWEST_FIRST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
+_SERVER_SORT_KEYS = {SORT_PROBLEMS_FIRST: "state", BY_NAME: "name", SORT_NEWEST_FIRST: "since"}
 _FINISHED_STATES = ("published", "superseded")
 
 
@@ -37,7 +43,7 @@ def parse_filter(text: str) -> tuple[str, ...]:
     return tuple(text.casefold().split())
 
 
-def alert_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
+def alert_keys(model: ViewModel, terms: Sequence[str]) -> list[Hashable]:
     """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
     alerts = root_cause_alerts(model.status)
     alerts = [alert for alert in alerts if not terms or matches(terms, _alert_search_text(alert))]
@@ -52,8 +58,15 @@ def _alert_search_text(alert: messages.Attention) -> str:
 def endpoint_keys(
     model: ViewModel, terms: Sequence[str], sort_order: str, folded_lbs: Collection[str]
 ) -> list[Hashable]:
-    """Return the names of the matching load balancers, each followed by its endpoints' keys."""
+    """Return the names of the matching load balancers, each followed by its endpoints' keys.
+
+    Steered names come last, unless they are broken.
+    """
     keys: list[Hashable] = []
+    last_keys: list[Hashable] = []
+    for entry in model.status.get("steered", ()):
+        if matches(terms, steered_search_text(entry)):
+            (keys if entry["state"] == "broken" else last_keys).extend(steered_keys(entry))
     balancers: Iterable[BalancerModel] = model.sorted_balancers(sort_by_name=sort_order == BY_NAME)
     if sort_order == SORT_NEWEST_FIRST:
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
@@ -65,7 +78,18 @@ def endpoint_keys(
         keys.append(balancer.name)
         if balancer.name not in folded_lbs:
             keys += _sorted_keys(balancer, sort_order)
-    return keys
+    return keys + last_keys
+
+
+def server_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
+    servers = [s for s in model.servers.all() if not terms or matches(terms, _server_text(s))]
+    return [ServerKey(s["address"]) for s in sort_servers(servers, [_SERVER_SORT_KEYS[sort_order]])]
+
+
+def _server_text(server: messages.Server) -> str:
+    sites = [f"site:{site}" for site in server["sites"]]
+    state = server["state"].replace("-", " ")
+    return " ".join([server["address"], *server["hosts"], *sites, state, server["cause"]])
 
 
 def _sorted_keys(balancer: BalancerModel, sort_order: str) -> Sequence[RowKey]:
@@ -101,8 +125,10 @@ def member_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
     return [m["id"] for m in members]
 
 
-def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
-    """Return the ids of the matching changes, with one row per id.
+def matching_changes(
+    model: ViewModel, terms: Sequence[str], sort_order: str
+) -> list[messages.Change]:
+    """Return the matching changes, with one for each id.
 
     By default, held and failed changes come first, then those in progress, then finished ones,
     newest first.
@@ -113,7 +139,7 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort_order != SORT_NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
-    return [change["id"] for change in changes if not terms or matches(terms, _change_text(change))]
+    return [change for change in changes if not terms or matches(terms, _change_text(change))]
 
 
 def _change_text(change: messages.Change) -> str:
@@ -123,20 +149,12 @@ def _change_text(change: messages.Change) -> str:
     )
 
 
-def event_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
-    """Return the sequence numbers of the matching events, newest first."""
+def matching_events(model: ViewModel, terms: Sequence[str]) -> list[Mapping[str, object]]:
+    """Return the matching events, newest first."""
     events = reversed(model.events)
-    return [event["seq"] for event in events if not terms or matches(terms, _event_text(event))]
+    return [event for event in events if not terms or matches(terms, _event_text(event))]
 
 
 def _event_text(event: Mapping[str, object]) -> str:
     values = (str(event.get(field, "")) for field in ("message", "lb", "id", "held"))
     return " ".join([event_label(event), *values])
-
-
-ROW_KEY_FUNCTIONS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {
-    "now": alert_keys,
-    "members": member_keys,
-    "changes": change_keys,
-    "events": event_keys,
-}

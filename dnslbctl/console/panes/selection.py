@@ -1,14 +1,18 @@
-"""Finds the alert, endpoint, name or member that the selected row refers to. No I/O."""
+"""Finds what the selected row refers to, such as an alert, a server or a member. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
 from dnslb.api import messages
-from dnslb.api.alert_kinds import entry_of
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslbctl.console.panes.pane_lists import PaneManager
+from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.state.viewmodel import EndpointRow, RowKey
+from dnslbctl.pages.events import fold_message
+from dnslbctl.state.balancer_model import EndpointRow, RowKey
+from dnslbctl.state.held_withdrawals import held_withdrawals
+from dnslbctl.state.server_index import ServerKey
 
 
 class SelectionResolver:
@@ -43,17 +47,43 @@ class SelectionResolver:
             return self._endpoint_under_site_override(f"site:{site}" if site else alert["subject"])
         return None
 
-    def target_endpoints(self) -> Sequence[RowKey]:
-        """Return the endpoints that a command applies to.
+    def server(self) -> messages.Server | None:
+        """Return the selected server, or the one that the selected alert is about."""
+        key = self.row_key()
+        if isinstance(key, ServerKey):
+            return self._model.servers.find(key.address)
+        alert = self.alert()
+        if alert is not None and alert["kind"] == Kind.UNSTABLE:
+            return self._model.servers.find(alert["subject"])
+        return None
 
-        These are the marked endpoints, or else those of the selected load balancer, or else the
+    def held_changes(self) -> list[messages.Change]:
+        """Return the held changes of the marked rows, or else of the selected one."""
+        if (alert := self.alert()) is not None:
+            return self._model.held_changes_of_alert(alert)
+        if self._pane_manager.active == "endpoints":
+            addresses = {key.address for key in self.targets() if isinstance(key, ServerKey)}
+            withdrawals = held_withdrawals(self._model.changes, addresses)
+            return [change for change in withdrawals if not change.get("rejected")]
+        if self._pane_manager.active != "changes":
+            return []
+        marked_ids = self._pane_manager.marks["changes"].keys
+        ids = marked_ids or dict.fromkeys(self._formatter.change_folds.item_keys(self.row_key()))
+        return [change for change in self._model.held_changes() if change["id"] in ids]
+
+    def targets(self) -> Sequence[RowKey | ServerKey]:
+        """Return the endpoints or servers that a command applies to.
+
+        These are the marked ones, or else the endpoints of the selected load balancer, or else the
         selected one.
         """
         if self._pane_manager.active == "endpoints":
             if marked_keys := self._pane_manager.marks["endpoints"].keys:
-                return [key for key in marked_keys if isinstance(key, tuple)]
+                return [key for key in marked_keys if isinstance(key, tuple | ServerKey)]
             if isinstance(name := self.row_key(), str):
                 return self._pane_manager.endpoints_of(name)
+        if (server := self.server()) is not None:
+            return [ServerKey(server["address"])]
         selection = self.endpoint()
         return [] if selection is None else [selection[0]]
 
@@ -77,7 +107,9 @@ class SelectionResolver:
         """Return the name of the load balancer that the selected row refers to."""
         key = self.row_key()
         match self._pane_manager.active:
-            case "endpoints" if key is not None:
+            case "endpoints" if isinstance(key, SteeredKey):
+                return key.pool or key.name
+            case "endpoints" if isinstance(key, tuple | str):
                 return str(key[0]) if isinstance(key, tuple) else str(key)
             case "changes":
                 change = self._model.newest_by_id.get(str(key))
@@ -104,9 +136,16 @@ class SelectionResolver:
         """Return the text that the copy key takes from the selected row."""
         if (selection := self.endpoint()) is not None:
             return selection[1].address
+        if (server := self.server()) is not None:
+            return server["address"].removesuffix(".")
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
         key = self.row_key()
+        if isinstance(key, SteeredKey):
+            return key.pool or key.name
+        if event_fold := self._formatter.event_folds.find(key):
+            return fold_message(event_fold)
+        key = self._formatter.change_folds.item_keys(key)[0]
         alert = self.alert()
         if self._pane_manager.active == "events" and isinstance(key, int):
             return str((self._formatter.find_event(key) or {}).get("message", ""))

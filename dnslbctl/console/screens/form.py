@@ -18,7 +18,7 @@ from textual.widgets import Button, Input, Label
 
 from dnslbctl.client import Failed, Unreached
 from dnslbctl.console import background
-from dnslbctl.console.forms.base import CONFIRM, Field, Form, FormEvaluation
+from dnslbctl.console.forms.base import ADVANCED, CONFIRM, Field, Form, FormEvaluation
 from dnslbctl.console.forms.submit import Outcome
 from dnslbctl.console.screens.base import OverlayScreen
 from dnslbctl.console.terminal.styles import TextStyler
@@ -64,6 +64,7 @@ class FormScreen(OverlayScreen):
         Binding("pagedown", "page(1)", priority=True),
         Binding("pageup", "page(-1)", priority=True),
         Binding("enter", "accept", priority=True),
+        Binding("ctrl+o", "show_advanced", priority=True),
     ]
 
     def __init__(
@@ -82,6 +83,7 @@ class FormScreen(OverlayScreen):
         self._fetch_default = fetch_default
         self._state: FormState = "opening"
         self._refusal_lines: list[Line] = []
+        self._hidden_advanced = {field.name: field for field in form.fields if field.is_advanced}
         self.evaluation: FormEvaluation | None = None
 
     def compose(self) -> ComposeResult:
@@ -132,7 +134,15 @@ class FormScreen(OverlayScreen):
             widget = self.query_one(f"#{field.name}")
             assert isinstance(widget, Input | Choice)
             values_by_field[field.name] = widget.value.strip()
-        return values_by_field
+        return values_by_field if self._hidden_advanced else {**values_by_field, ADVANCED: "yes"}
+
+    def action_show_advanced(self) -> None:
+        """Show the advanced fields, and move to the first of them."""
+        if self._hidden_advanced and self._state == "open":
+            name = next(iter(self._hidden_advanced))
+            self._hidden_advanced = {}
+            self.reevaluate()
+            self.set_focus(self.query_one(f"#{name}"))
 
     async def _fill_in_fetched_default(self, fetch_default: FetchDefault) -> None:
         """Fill in a default fetched from the daemon, unless the user has edited that field."""
@@ -159,8 +169,9 @@ class FormScreen(OverlayScreen):
             # While the command is forbidden, leave the confirmation row as it is. Hiding it would
             # take the focus away from a user who is typing there.
             self.query_one(f"#row-{CONFIRM}").display = evaluation.needs_confirmation
+        hidden_names = evaluation.hidden_names.union(self._hidden_advanced)
         for field in self.form.fields:
-            self.query_one(f"#row-{field.name}").display = field.name not in evaluation.hidden_names
+            self.query_one(f"#row-{field.name}").display = field.name not in hidden_names
         input_error = evaluation.input_error
         if evaluation.needs_confirmation and confirm_input.value.strip().lower() not in _YES_INPUTS:
             input_error = input_error or "type y to confirm"
@@ -240,10 +251,12 @@ class FormScreen(OverlayScreen):
             return
         box, body, footer = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - footer.outer_size.height - 2, 1)
-        scroll_hint = "PgUp/PgDn to scroll" if body.max_scroll_y else ""
+        hints = [f"ctrl+o shows {field.label}" for field in self._hidden_advanced.values()]
+        hints += ["PgUp/PgDn to scroll"] if body.max_scroll_y else []
+        subtitle = "; ".join(hints)
         # Assigning the subtitle always causes a repaint, so assign it only if it has changed.
-        if (box.border_subtitle or "") != scroll_hint:
-            box.border_subtitle = scroll_hint
+        if (box.border_subtitle or "") != subtitle:
+            box.border_subtitle = subtitle
 
     def action_accept(self) -> None:
         """Handle enter: move to the next field, or press the focused button.
@@ -318,6 +331,7 @@ class FormScreen(OverlayScreen):
             self._notify_outcome(self._refusal_lines, "error")
             return
         self._state = "open"
+        self._hidden_advanced = {}  # One of them may be the cause.
         self._set_enabled(True)
         self.query_one("#cancel", Button).label = "Cancel"
         self.reevaluate()
@@ -328,6 +342,8 @@ class FormScreen(OverlayScreen):
             self._notify_outcome(lines, severity)
             return
         self._state = "done"
+        self._hidden_advanced = {}
+        self.call_after_refresh(self._fit_body)
         for selector in ("#so", "#verb", "#do", ".field"):
             for widget in self.query(selector):
                 widget.display = False

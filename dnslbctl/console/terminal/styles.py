@@ -6,13 +6,13 @@ palette, which is distinguishable with all common kinds of colour blindness.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from rich.style import Style
 from rich.text import Text
 
-from dnslbctl.text.output import Line
+from dnslbctl.text.output import Line, Terminal
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +136,11 @@ class TextStyler:
             for span_text, tone in line:
                 text.append(self.to_displayable(span_text), self._styles_by_tone[tone])
         return text
+
+    def command_page(self, render_page: Callable[[Terminal], list[str]], width: int) -> Text:
+        """Render a page exactly as the corresponding `dnslbctl` command prints it."""
+        terminal = Terminal(width=width, colour=self.colour, unicode=self.unicode)
+        return Text.from_ansi(self.to_displayable("\n".join(render_page(terminal))))
 
     def badge(self, tone: str) -> Style:
         """Return a badge style that uses the tone's colour as the background."""

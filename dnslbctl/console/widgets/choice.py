@@ -19,9 +19,13 @@ VISIBLE_MAX = 5
 
 
 class Choice(Widget, can_focus=True):
-    """A single choice among (value, label) options, shown on one line if they fit."""
+    """A single choice among (value, label) options, shown on one line if they fit.
+
+    If `value` is not among them, nothing is selected until the user chooses.
+    """
 
     chosen: reactive[int] = reactive(0)
+    """The index of the selected option, or -1."""
 
     class Changed(Message):
         """Posted when another option is selected."""
@@ -33,11 +37,12 @@ class Choice(Widget, can_focus=True):
         self._options = options
         self._styler = styler
         self._labels = [styler.to_displayable(label) for _, label in options]
-        self.set_reactive(Choice.chosen, next(i for i, o in enumerate(options) if o[0] == value))
+        index = next((i for i, option in enumerate(options) if option[0] == value), -1)
+        self.set_reactive(Choice.chosen, index)
 
     @property
     def value(self) -> str:
-        return self._options[self.chosen][0]
+        return self._options[self.chosen][0] if self.chosen >= 0 else ""
 
     def _fits_one_line(self, width: int) -> bool:
         """Return whether all options fit on one line."""
@@ -70,6 +75,8 @@ class Choice(Widget, can_focus=True):
         on_mark, off_mark = ("●", "○") if self._styler.unicode else ("(*)", "( )")
         is_chosen = i == self.chosen
         tone = ("key" if self.has_focus else "bold") if is_chosen else "dim"
+        if self.chosen < 0:
+            tone = ""
         style = self._styler.style(tone) + Style.from_meta({"option": i})
         text.append(f"{on_mark if is_chosen else off_mark} {self._labels[i]}", style)
 
@@ -80,7 +87,8 @@ class Choice(Widget, can_focus=True):
         self.refresh()
 
     def move_selection(self, offset: int) -> None:
-        self.chosen = (self.chosen + offset) % len(self._options)
+        """Select another option. Any first key selects the first, which is the safest."""
+        self.chosen = 0 if self.chosen < 0 else (self.chosen + offset) % len(self._options)
 
     def on_click(self, event: Click) -> None:
         if (index := event.style.meta.get("option")) is not None:

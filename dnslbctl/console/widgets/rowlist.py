@@ -85,7 +85,8 @@ class RowList(Widget, can_focus=True):
 
     `get_row_cells` returns a row's cells, and `get_columns` the columns for a width.
     `is_most_urgent` is false for headings, which the initial cursor skips. `marked_keys` holds the
-    marked keys, and `clock` returns monotonic seconds.
+    marked keys, and `clock` returns monotonic seconds. `on_move` is called when the user moves the
+    cursor, before the next key is handled.
     """
 
     # These bindings have priority, so that the cursor moves before a following command key is
@@ -108,6 +109,7 @@ class RowList(Widget, can_focus=True):
         *,
         is_most_urgent: Callable[[Hashable], bool] | None = None,
         marked_keys: Container[Hashable] = (),
+        on_move: Callable[[], None] | None = None,
         clock: Callable[[], float],
         name: str | None = None,
     ) -> None:
@@ -130,6 +132,7 @@ class RowList(Widget, can_focus=True):
         self._styler = styler
         self._is_most_urgent = is_most_urgent
         self._marked_keys = marked_keys
+        self._on_move = on_move
         self._clock = clock
         self._last_input_at = self._row_shifted_at = -math.inf
         self._has_cursor_moved = False
@@ -345,7 +348,7 @@ class RowList(Widget, can_focus=True):
     def _draw(self, cells: Sequence[Span], style: Style, gutter: str, *, has_thumb: bool) -> Strip:
         segments = [Segment(gutter, style)]
         used_width = 2
-        for i, width in self._column_layout:
+        for i, width in self._cell_layout(len(cells)):
             text, tone = cells[i] if i < len(cells) else ("", "")
             text = self._styler.to_displayable(text)
             if self.columns[i].is_prose and len(text) > width:
@@ -359,6 +362,14 @@ class RowList(Widget, can_focus=True):
         strip = Strip(segments, used_width).adjust_cell_length(self.size.width - 1, style)
         thumb = Segment(self._scroll_thumb if has_thumb else " ", style + self._styler.style("dim"))
         return Strip([*strip, thumb], self.size.width)
+
+    def _cell_layout(self, cell_count: int) -> list[tuple[int, int]]:
+        """Return the layout for a row. If it has fewer cells than columns, its last cell spans."""
+        if not 0 < cell_count < len(self.columns):
+            return self._column_layout
+        layout = [(i, width) for i, width in self._column_layout if i < cell_count - 1]
+        widths = [width + 2 for i, width in self._column_layout if i >= cell_count - 1]
+        return [*layout, (cell_count - 1, sum(widths) - 2)] if widths else layout
 
     def _abbreviate(self, text: str, width: int) -> str:
         """Shorten a sentence so that less of its end is cut off.
@@ -393,6 +404,8 @@ class RowList(Widget, can_focus=True):
         self._has_cursor_moved = True
         self._index = max(0, min(index, len(self.keys) - 1))
         self.key = self.keys[self._index]
+        if self._on_move is not None:
+            self._on_move()
         self._scroll_to_cursor()
         self.repaint_changed()
         self.post_message(CursorMoved(self, self.key))

@@ -68,8 +68,11 @@ SCREENSHOTS = (
         typed_text="rack move",
     ),
     ScreenshotSpec("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
-    ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "has changed since index"),
+    ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "default port"),
     ScreenshotSpec("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
+    ScreenshotSpec("servers", SMALL_SIZE, ("b",), "b By name"),
+    ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "other failures"),
+    ScreenshotSpec("uptime", SMALL_SIZE, ("u",), "The bars run"),
 )
 
 
@@ -112,6 +115,7 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         cluster.wait(lambda: published_count("api.example.org") == 2)
         servers.close(*IPS_BY_NAME["shop.example.org"][:3])
         cluster.wait(lambda: cluster.status(leader)["held_changes"] > 0)
+        cluster.wait(lambda: bool(cluster.status(leader)["incidents"]))
         time.sleep(BANNER_DELAY_S + 1)  # until the banner reports the failed address
         yield cluster[leader].socket
 

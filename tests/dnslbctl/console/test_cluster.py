@@ -313,7 +313,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     tmux.send_keys("Tab")
     tmux.type_text(cluster["m3"].address)
     tmux.wait_text("voters 2 → 3, quorum 2 → 2", f"add-voter m3 {cluster['m3'].address}")
-    tmux.send_keys("Tab", "Tab", "Tab", "Enter")
+    tmux.send_keys("Tab", "Tab", "Enter")
     tmux.wait_text("m3 is now a voter")
     tmux.send_keys("Enter", "3")
     tmux.wait_text("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")

@@ -78,7 +78,9 @@ def test_agent_reporting_all_down_is_shown_with_repair_steps(
     live_cluster.web_servers.ignored_marker = b"X-Member: m3\r\n"
     viewer.wait_for_text("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
     viewer.press_and_wait_for_text(
-        "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
+        "x",
+        "on m3 (localhost): test an endpoint that other agents report as up",
+        "> dnslbctl probe",
     )
 
 
@@ -97,7 +99,7 @@ def test_mass_outage_is_shown_with_held_changes(
         "5 withdrawals",
     )
     viewer.tmux.wait_text("x Review")
-    viewer.press_and_wait_for_text("x", "dnslbctl drop")
+    viewer.press_and_wait_for_text("x", "choose the action")
 
 
 def test_external_record_edit_is_shown(live_cluster: LiveCluster, viewer: TmuxViewer) -> None:

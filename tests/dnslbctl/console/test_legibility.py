@@ -25,7 +25,7 @@ from tests.tidy import ROOT
 @pytest.mark.slow
 def test_only_the_focused_button_is_highlighted(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.press("x")
+        await driver.press("x", "right", "tab", "y")
         cancel_button, submit_button = driver.form.query(Button)
         default_background = cancel_button.rich_style.bgcolor
         for focused_button in (None, cancel_button, submit_button):

@@ -151,18 +151,16 @@ def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
     """Nothing in a URL may be interpreted as a command."""
     model = model_with_alert(make_alert("warning", "agent-suspect", "fra-2"))
     balancer = model.lbs["www.example.org"]
-    for url, command in {
-        "http://192.0.2.10:80/a;b": "curl -vk -m 5 -o /dev/null 'http://192.0.2.10:80/a;b'",
-        "http://192.0.2.10:80": "curl -vk -m 5 -o /dev/null http://192.0.2.10:80/healthz",
-        "tcp://[2001:db8::1]:25": "nc -vz -w 5 2001:db8::1 25",
-        "exec:check": "ping 192.0.2.10",
+    for url, argument in {
+        "http://192.0.2.10:80/a;b": "'http://192.0.2.10:80/a;b'",
+        "tcp://[2001:db8::1]:25": "'tcp://[2001:db8::1]:25=192.0.2.10'",
     }.items():
         balancer.rows[0] = balancer.rows[0]._replace(endpoint=url, votes="ud?")
         first_step = RecoveryAdvisor(model).steps_for(model.status["attention"][0])[0]
         assert first_step.purpose.startswith(
             "on fra-2 (10.20.2.5): test an endpoint that other agents report as up"
         )
-        assert first_step.command == command
+        assert first_step.command == f"dnslbctl probe {argument} --lb www.example.org"
 
 
 @pytest.mark.parametrize(
@@ -248,7 +246,7 @@ def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.wait_text("x for troubleshooting commands", "x Troubleshoot")
         await driver.press("x")
-        await driver.wait_text("look at the cable", "curl -vk", "https://192.0.2.12:443")
+        await driver.wait_text("look at the cable", "dnslbctl probe https://192.0.2.12:443")
         await driver.wait_text("dnslbctl why api.example.org", "journalctl -u dnslb")
 
     run_console(daemon.path, interact)

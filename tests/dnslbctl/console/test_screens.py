@@ -22,7 +22,8 @@ from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.panes import header_content
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
+from dnslbctl.state.balancer_model import BalancerModel, EndpointRow
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import fault_proxy
@@ -117,7 +118,7 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
         ("force", ("2", "f")),
         ("pause", ("2", "p")),
         ("decide", ("4", "x", "right")),
-        ("release", ("1", "down", "down", "x", "right")),
+        ("release", ("1", "down", "down", "x", "right", "right")),
         ("sync", ("S",)),
         ("transfer", ("t",)),
         ("help", ("question_mark",)),

@@ -16,7 +16,8 @@ from dnslbctl.console.forms.approvals import build_republish_form
 from dnslbctl.console.forms.overrides import build_drain_form
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.overview import overview
-from dnslbctl.state.viewmodel import EndpointRow, ViewModel
+from dnslbctl.state.balancer_model import EndpointRow
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import RenderContext
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state, with_votes
@@ -182,7 +183,7 @@ def test_a_whole_site_can_be_drained() -> None:
     )
     model.apply_event(snapshot_event(status))
     row = model.lbs["a"].rows[0]
-    form = build_drain_form(("a", row.id), row)
+    form = build_drain_form(("a", row.id), row, model)
     populate_previews(form, model, status)
     form_values = {"which": "site", "reason": "power", "for": "2h"}
     evaluation = form.evaluate(form_values, model)

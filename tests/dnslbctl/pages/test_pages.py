@@ -25,8 +25,8 @@ from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.status import check_page, format_published_count, status_page
 from dnslbctl.pages.why import balancer_lines, why_page
+from dnslbctl.state.balancer_model import BalancerModel
 from dnslbctl.state.endpoint_filters import sort_endpoints
-from dnslbctl.state.viewmodel import BalancerModel
 from dnslbctl.text.display_terms import RenderContext, override_target
 from dnslbctl.text.output import Terminal, format_time_left, sanitize, text_of
 from tests.dnslbctl.pages.messages import status

@@ -143,7 +143,7 @@ DEMOTED_CLUSTER = replace(
             "remove_server c -y",
             THREE_VOTERS,
             THREE_VOTERS,
-            "remove_server c succeeded; see dnslbctl members",
+            "c was removed from the cluster; run dnslbctl members on another member",
         ),
     ],
 )

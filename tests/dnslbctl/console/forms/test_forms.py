@@ -59,7 +59,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
         await select_endpoint(driver, "drained")
         await driver.press("d")
         # At once: the field for the duration is there as soon as it is called for.
-        await driver.press_at_once("j", "tab", "4", "h")
+        await driver.press_at_once("j", "j", "tab", "4", "h")
         await driver.wait_text(
             "the drain expires at 04:00:00Z",
             "the current drain expires at 00:30:00Z",
@@ -67,7 +67,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
         )
         await submit(driver)
         await driver.wait_text("Close")
-        await driver.press("enter", "d", "enter", "enter")
+        await driver.press("enter", "d", "right", "enter", "enter")
         await driver.wait_text("Close")
 
     run_console(daemon.path, scenario)

@@ -36,7 +36,7 @@ async def fill_add_nonvoter_form(driver: ConsoleDriver) -> None:
     await driver.press("n")
     await driver.write("ber-5")
     await driver.press("tab")
-    await driver.write("10.20.5.5:3648")
+    await driver.write("10.20.5.5")  # The port is that of the other members.
 
 
 async def fill_demote_form(driver: ConsoleDriver) -> None:
@@ -202,8 +202,8 @@ def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await fill_add_voter_form(driver)
         await wait_for_config_index(driver)
-        await driver.press("tab", "tab")
-        await driver.press(*["backspace"] * 6)
+        assert CONFIG_INDEX not in driver.text
+        await driver.press("ctrl+o", "end", *["backspace"] * 6)
         await driver.write("183000")
         await submit(driver)
         await driver.wait_text("the configuration is at index 183911, not 183000")

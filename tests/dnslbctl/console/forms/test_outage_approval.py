@@ -45,7 +45,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     model = ViewModel()
     model.apply_event(snapshot_event(STATUS))
     alert = model.status["attention"][0]
-    form = build_bulk_approval_form(alert["sentence"], model.held_changes_of_alert(alert))
+    form = build_bulk_approval_form(model.held_changes_of_alert(alert))
     populate_previews(form, model, STATUS)
     evaluation = form.evaluate({"act": "approve"}, model)
     assert evaluation.request.body["subjects"] == [*CHANGE_IDS]
@@ -84,7 +84,7 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("26 of 40")
         await driver.press("x", "right", "tab")
-        await driver.wait_text(OUTAGE_TEXT, "img  -192.0.1.1 -192.0.1.2")
+        await driver.wait_text("Review 3 held changes", "img  -192.0.1.1 -192.0.1.2")
         await driver.write("y")
         await driver.press("enter", "enter")
         await driver.wait_text("6 addresses withdrawn from DNS")

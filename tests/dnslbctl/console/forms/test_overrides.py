@@ -45,15 +45,16 @@ async def fill_approve_form(driver: ConsoleDriver) -> None:
 
 
 async def fill_drop_form(driver: ConsoleDriver) -> None:
-    await driver.press("x")
+    await driver.press("x", "right", "right", "tab")
+    await driver.write("y")
 
 
 async def fill_release_form(driver: ConsoleDriver) -> None:
-    await driver.press("down", "down", "x")
+    await driver.press("down", "down", "x", "right")
 
 
 async def fill_delete_form(driver: ConsoleDriver) -> None:
-    await driver.press("down", "down", "x", "right", "tab")
+    await driver.press("down", "down", "x", "right", "right", "tab")
     await driver.write("y")
 
 
@@ -274,7 +275,7 @@ def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
 
 def test_open_form_is_revalidated_against_latest_status(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await driver.press("4", "x")
+        await fill_approve_form(driver)
         assert not driver.form.query_one("#do", Button).disabled
         daemon.fake_ops.set_status(replace(BUSY_STATUS, changes=()))
         await driver.wait_text("5f1c9a02 is no longer held")

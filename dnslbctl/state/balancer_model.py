@@ -1,0 +1,200 @@
+"""The console's copy of one load balancer and its endpoints. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, NamedTuple
+
+from dnslbctl.state.endpoint_filters import urgency_rank
+from dnslbctl.text.display_terms import OVERRIDE_LABELS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dnslb.api import messages
+
+RowKey = tuple[str, str]
+"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
+_STATES_BY_URGENCY = ("down", "unknown", "degraded", "healthy")
+
+
+class EndpointRow(NamedTuple):
+    """The state of one endpoint, with the fields of `messages.WATCH_ROW`."""
+
+    endpoint: str
+    address: str
+    state: messages.Vote
+    counts_as: str
+    published: bool
+    since: str
+    votes: str
+    override: messages.EndpointOverride | None
+    priority: int
+    flaps: int
+    reason: str
+    site: str | None = None
+    history_from: int = 0
+    history: str = "?"
+    settles_at: str | None = None
+    omission: str = ""
+    host: str | None = None
+
+    @property
+    def id(self) -> str:
+        """The endpoint's unique id within its load balancer, which commands also accept."""
+        if f"://{self.address}:" in self.endpoint or f"://[{self.address}]:" in self.endpoint:
+            return self.endpoint
+        return f"{self.endpoint}={self.address}"
+
+    def recent_history(self, end_minute: int, minute_count: int) -> str:
+        """Return the endpoint's health during the `minute_count` minutes up to `end_minute`.
+
+        The result has one character per minute, in the format of `Endpoint.history`.
+        """
+        return _levels(self.history_from, self.history, end_minute, minute_count)
+
+    @property
+    def urgency(self) -> int:
+        """The endpoint's sort rank; see `urgency_rank`."""
+        return urgency_rank(
+            self.state,
+            self.counts_as,
+            self.priority,
+            is_published=self.published,
+            is_overridden=self.override is not None,
+            has_down_vote="d" in self.votes,
+            is_settled=self.settles_at is None,
+        )
+
+    def search_text(self, lb: str) -> str:
+        """Return the lowercase text that the console's filter is matched against."""
+        override_tag = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
+        dns_state = "in-dns" if self.published else "not-in-dns"
+        site = f"site:{self.site}" if self.site else ""
+        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override_tag} {dns_state}"
+        return f"{text} {self.reason}".casefold()
+
+
+class BalancerModel:
+    """One load balancer and its endpoint rows, with cached sort order, counts and history."""
+
+    __slots__ = (
+        *("_state_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
+        *("head", "name", "row_index_by_key", "rows", "address_counts"),
+    )
+
+    def __init__(
+        self, name: str, head: messages.WatchLoadBalancer, rows: list[EndpointRow]
+    ) -> None:
+        self.name = name
+        self.head = head
+        self.rows = rows
+        self.row_index_by_key: dict[RowKey, int] = {(name, row.id): i for i, row in enumerate(rows)}
+        # The number of endpoints of each address.
+        self.address_counts = Counter([row.address for row in rows])
+        self._sorted_keys: list[RowKey] | None = None
+        self._state_counts: Counter[str] | None = None
+        self._urgency: tuple[bool, int, int, float, str] | None = None
+        self._health_cache: tuple[int, list[float | None]] = (0, [])
+        self._search_texts: list[str] = []
+
+    def update_lb_fields(self, head: messages.WatchLoadBalancer) -> None:
+        """Update the load balancer's own fields, keeping its rows."""
+        self.head = head
+        self._urgency = None
+
+    def update_row(self, index: int, row: EndpointRow) -> None:
+        """Replace the row at `index` with a newer state of the same endpoint."""
+        if 0 <= index < len(self.rows):
+            old_row, self.rows[index] = self.rows[index], row
+            self._health_cache = (0, [])
+            if self._search_texts:
+                self._search_texts[index] = row.search_text(self.name)
+            if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
+                self._state_counts = self._urgency = None
+            if old_row.urgency != row.urgency:
+                self._sorted_keys = self._urgency = None
+
+    @property
+    def ordered_keys(self) -> list[RowKey]:
+        """The keys of all rows, most urgent first."""
+        if self._sorted_keys is None:
+            rows = self.rows
+            keys = [*self.row_index_by_key]
+            indexes = sorted(range(len(keys)), key=lambda i: (rows[i].urgency, rows[i].priority))
+            self._sorted_keys = [keys[i] for i in indexes]
+        return self._sorted_keys
+
+    def filter_keys(self, keys: Iterable[RowKey], terms: Iterable[str]) -> list[RowKey]:
+        """Return the keys whose row's search text contains all of `terms`."""
+        if not self._search_texts:
+            self._search_texts = [row.search_text(self.name) for row in self.rows]
+        texts = self._search_texts
+        index_by_key = self.row_index_by_key
+        matches = [*keys]
+        for term in terms:
+            matches = [key for key in matches if term in texts[index_by_key[key]]]
+        return matches
+
+    @property
+    def urgency(self) -> tuple[bool, int, int, float, str]:
+        """The sort key that puts the most urgent load balancer first."""
+        if self._urgency is None:
+            top_rank = min([row.urgency for row in self.rows], default=9)
+            state = self.head["state"]
+            state_rank = _STATES_BY_URGENCY.index(state) if state in _STATES_BY_URGENCY else 0
+            share_up = self.up_count / max(len(self.rows), 1)
+            self._urgency = (self.head["frozen"] is None, state_rank, top_rank, share_up, self.name)
+        return self._urgency
+
+    @property
+    def state_counts(self) -> Counter[str]:
+        """The number of endpoints in each state, as given by `EndpointRow.counts_as`.
+
+        The extra key "flapping" counts the endpoints that failed again soon after recovering.
+        """
+        if self._state_counts is None:
+            self._state_counts = Counter([row.counts_as for row in self.rows])
+            self._state_counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
+        return self._state_counts
+
+    @property
+    def up_count(self) -> int:
+        return self.state_counts["living"]
+
+    def health_history(self, minute: int, minutes: int) -> list[float | None]:
+        """Return the fraction of endpoints that were up in each of the last `minutes` minutes.
+
+        The last one is `minute`. A minute in which no endpoint's state was known gives None.
+        """
+        if self._health_cache[0] != minute or len(self._health_cache[1]) != minutes:
+            # Group identical histories: among thousands of endpoints, most have the same one.
+            histories = Counter([(row.history_from, row.history) for row in self.rows])
+            series = [(_levels(*run, minute, minutes), weight) for run, weight in histories.items()]
+            self._health_cache = minute, [_up_fraction(series, i) for i in range(minutes)]
+        return self._health_cache[1]
+
+
+def _levels(first_minute: int, history: str, end_minute: int, minute_count: int) -> str:
+    """Return the part of a health history that covers `minute_count` minutes up to `end_minute`.
+
+    `history` has one character per minute, starting at `first_minute`. Its last character
+    applies to all later minutes too, and earlier minutes are "?".
+    """
+    offset = end_minute - minute_count + 1 - first_minute
+    levels = "?" * -offset + history[max(offset, 0) :]
+    return levels.ljust(minute_count, history[-1])[:minute_count]
+
+
+def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
+    """Return the fraction of endpoints that were up during a given minute, or None if unknown.
+
+    A health history has one character per minute, and `index` selects the minute. `series`
+    pairs each distinct history with the number of endpoints that have it.
+    """
+    samples = [(levels[index], weight) for levels, weight in series if levels[index] != "?"]
+    if not samples:
+        return None
+    # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
+    n_up = sum([weight if level > "5" else weight / 2 for level, weight in samples if level >= "5"])
+    return n_up / sum([weight for _, weight in samples])

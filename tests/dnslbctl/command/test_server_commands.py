@@ -1,0 +1,140 @@
+"""`servers`, `approve --withdrawals`, and the folding of `changes` and `events`."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from dnslbctl.client import Client
+from dnslbctl.command import prompt
+from dnslbctl.connection.session import CommandSession
+from dnslbctl.text.output import Terminal
+from tests.dnslbctl.shared_servers import FAILED, HEALTHY, outage, serving
+
+
+@pytest.fixture
+def name_count():
+    return 6
+
+
+@pytest.fixture
+def served(tmp_path, monkeypatch, cli, name_count):
+    with serving(outage(name_count), tmp_path / "s") as controller:
+        monkeypatch.setenv("DNSLB_SOCKET", str(controller.daemon.path))
+        yield controller
+
+
+def use_terminal(monkeypatch):
+    terminal = Terminal(width=120, colour=False, unicode=True)
+    monkeypatch.setattr(CommandSession, "terminal", terminal)
+
+
+def test_servers_lists_the_failed_ones_first(served, cli):
+    exit_code, output, _ = cli.ctl("servers")
+    rows = [line.split() for line in output.splitlines()[1:]]
+    assert exit_code == 0
+    assert [(row[0], row[2]) for row in rows] == [*((a, "down") for a in FAILED), (HEALTHY, "up")]
+    assert all(row[4:7] == ["6", "of", "6"] for row in rows)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "addresses"),
+    [
+        (["--state", "down"], FAILED),
+        (["--state", "drained"], ()),
+        ([HEALTHY], (HEALTHY,)),
+        (["n001", "--sort", "name"], (HEALTHY, *FAILED)),
+    ],
+)
+def test_servers_are_filtered(served, cli, arguments, addresses):
+    servers = json.loads(cli.ctl("servers", "--json", *arguments)[1])
+    assert tuple(server["address"] for server in servers) == addresses
+    assert all(server["names"] == 6 for server in servers)
+
+
+def test_unknown_site_is_an_error(served, cli):
+    exit_code, error = cli.run_ctl_expecting_error("servers", "--site", "fra")
+    assert exit_code == 1
+    assert "unknown site 'fra'" in error
+
+
+def test_client_returns_the_same_servers(served, cli):
+    servers = Client(str(served.daemon.path), 10.0).servers().value
+    assert servers == json.loads(cli.ctl("servers", "--json")[1])
+
+
+@pytest.mark.parametrize("name_count", [6, pytest.param(135, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("subject", ["all", FAILED[0]])
+def test_all_withdrawals_are_approved_however_many(served, cli, subject, name_count):
+    exit_code, output, _ = cli.ctl("approve", "--withdrawals", subject, "--yes")
+    assert exit_code == 0
+    assert f"withdraw {', '.join(FAILED)} from {name_count} names, leaving {HEALTHY}" in output
+    assert served.published() == {HEALTHY}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["all"], "add --yes"),
+        ([HEALTHY, "--yes"], f"no held withdrawal of {HEALTHY}"),
+        (["192.0.2.99", "--yes"], "no server matches 192.0.2.99"),
+    ],
+)
+def test_refused_bulk_approval_sends_nothing(served, cli, arguments, message):
+    exit_code, _, error = cli.ctl("approve", "--withdrawals", *arguments)
+    assert exit_code == 1
+    assert message in error
+    assert served.commands == []
+
+
+def test_only_the_ids_that_were_shown_are_approved(served, cli, monkeypatch):
+    status = served.sim.status
+    late_change, *shown = (change for change in status.changes if change.state == "held")
+    served.daemon.fake_ops.set_status(replace(status, changes=tuple(shown)))
+    monkeypatch.setattr(prompt, "is_interactive", lambda: True)
+    monkeypatch.setattr(prompt, "confirm", lambda _: served.daemon.fake_ops.set_status(status))
+    assert cli.ctl("approve", "--withdrawals", "all")[0] == 0
+    assert served.undecided_ids() == [late_change.id]
+
+
+@pytest.mark.parametrize("fields", [{"hold": "adoption"}, {"after": ()}, {"dropped": True}])
+def test_adoption_deletion_and_rejected_change_are_never_approved(served, cli, fields):
+    status = served.sim.status
+    special, *others = (change for change in status.changes if change.state == "held")
+    changes = (replace(special, **fields), *others)
+    served.daemon.fake_ops.set_status(replace(status, changes=changes))
+    assert cli.ctl("approve", "--withdrawals", "all", "--yes")[0] == 0
+    assert served.undecided_ids() == [special.id]
+
+
+def test_approving_an_address_without_the_flag_suggests_it(served, cli):
+    exit_code, error = cli.run_ctl_expecting_error("approve", FAILED[0])
+    assert exit_code == 1
+    assert "--withdrawals" in error
+    assert len(served.undecided_ids()) == 6
+
+
+def test_drop_says_that_clients_keep_the_address_and_does_not_ask(served, cli):
+    exit_code, output, _ = cli.ctl("drop", served.undecided_ids()[0])
+    assert exit_code == 0
+    assert f"clients will keep getting {FAILED[0]}" in output
+
+
+def test_changes_are_folded_only_on_a_terminal(served, cli, monkeypatch):
+    ids = served.undecided_ids()
+    redirected = cli.ctl("changes")[1]
+    use_terminal(monkeypatch)
+    expanded = cli.ctl("changes", "--expand")[1]
+    folded = cli.ctl("changes")[1]
+    assert all(id_ in redirected and id_ in expanded and id_ not in folded for id_ in ids)
+    assert "6 names" in folded
+    assert f"dnslbctl approve --withdrawals {' '.join(FAILED)}" in " ".join(folded.split())
+
+
+def test_incidents_say_when_there_is_no_history(served, cli):
+    exit_code, output, error = cli.ctl("incidents")
+    assert exit_code == 0
+    assert "no incidents are recorded" in output
+    assert "journal (event history on disk) is disabled" in error

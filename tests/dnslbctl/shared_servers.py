@@ -1,0 +1,63 @@
+"""A real controller in which three servers share many names, and two of them have failed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from dnslb.errors import CommandRefused
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.state.decision_settings import GuardSettings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.dnslbctl.daemon import Daemon, running_daemon
+
+HEALTHY = "192.0.2.1"
+FAILED = ("192.0.2.2", "192.0.2.3")
+
+
+def outage(name_count: int) -> ControllerSim:
+    """Return a controller that holds, for every name, the withdrawal of both failed servers."""
+    names = (f"n{index:03}.example.org" for index in range(name_count))
+    lbs = (make_balancer(name, HEALTHY, *FAILED, max_withdraw=0.0) for name in names)
+    sim = ControllerSim(settings(*lbs, guard=GuardSettings(1.0))).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    sim.vote_all(dict.fromkeys(FAILED, "down"))
+    sim.wait(5)
+    return sim
+
+
+@dataclass
+class ServedController:
+    sim: ControllerSim
+    daemon: Daemon
+    commands: list[Command]
+
+    def undecided_ids(self) -> list[str]:
+        return [c.id for c in self.sim.status.changes if c.state == "held" and not c.dropped]
+
+    def published(self) -> set[str]:
+        return {a for lb in self.sim.status.loadbalancers.values() for a in lb.published}
+
+
+@contextmanager
+def serving(sim: ControllerSim, path: Path) -> Iterator[ServedController]:
+    """Serve the controller's status on a control socket, and pass it `approve` and `drop`."""
+    commands: list[Command] = []
+
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        commands.append(command)
+        if command.kind not in ("approve", "drop"):
+            return CommandReply(True, ("recorded",))
+        reply = sim.command(command.kind, *command.subjects)
+        if not reply.ok:
+            raise CommandRefused(reply.sentence)
+        sim.wait(2)
+        daemon.fake_ops.set_status(sim.status)
+        return CommandReply(True, (reply.sentence,))
+
+    with running_daemon(path, sim.status) as daemon:
+        daemon.fake_ops.perform = perform
+        yield ServedController(sim, daemon, commands)
