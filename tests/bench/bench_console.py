@@ -2,6 +2,8 @@
 
 Not a test: `python tests/bench/bench_console.py [starts] [seconds]` prints three tables,
 `python tests/bench/bench_console.py keys` only that of the keys.
+`python tests/bench/bench_console.py compare WHEEL` compares the CPU time with an earlier release's
+console, both with a server for each endpoint and with ten servers that all names share.
 
 Startup is measured on whole processes at a terminal, interleaved with ``python3 -c pass`` and
 ``dnslbctl status``. Goal: the current state is shown within 0.3 s after exec.
@@ -29,7 +31,9 @@ import sys
 import tempfile
 import termios
 import time
-from collections.abc import Sequence
+import zipfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -83,14 +87,12 @@ sys.exit(main(sys.argv[1:]))
 # ------------------------------------------------------------------------------ the daemon's side
 
 
-def large_status() -> Status:
-    lbs = [
-        make_lb_view(
-            f"n{i:04}.example.org",
-            *(ep(f"https://10.{i >> 8}.{i & 255}.{j}:443") for j in range(1, PER_LB + 1)),
-        )
-        for i in range(N_LBS)
-    ]
+def large_status(*, shares_servers: bool) -> Status:
+    lbs = []
+    for i in range(N_LBS):
+        network = "10.0.0" if shares_servers else f"10.{i >> 8}.{i & 255}"
+        endpoints = (ep(f"https://{network}.{j}:443") for j in range(1, PER_LB + 1))
+        lbs.append(make_lb_view(f"n{i:04}.example.org", *endpoints))
     status = make_status(*lbs)
     votes = bytes(status.agents[0].report.votes)  # type: ignore[union-attr]
     agents = (*AGENTS, "a4", "a5")
@@ -120,9 +122,9 @@ def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
     return replace(status, loadbalancers=lbs)
 
 
-def serve_control_api(path: str, flipped_name_count: int) -> None:
+def serve_control_api(path: str, flipped_name_count: int, *, shares_servers: bool) -> None:
     async def run() -> None:
-        operations = FakeOperations(large_status())
+        operations = FakeOperations(large_status(shares_servers=shares_servers))
         server = ControlServer(
             ControlHandlers(operations, operations, INSTANCE_INFO, Clock()),
             on_error=lambda error: None,
@@ -164,7 +166,7 @@ class TerminalProcess:
         self.output += data
         return data
 
-    def wait_for_output(self, text: bytes, timeout_s: float = 30.0) -> float:
+    def wait_for_output(self, text: bytes, timeout_s: float = 120.0) -> float:
         """Return the seconds from the program's start until ``text`` appeared."""
         deadline = time.perf_counter() + timeout_s
         while text not in self.output:
@@ -305,26 +307,98 @@ def time_key_press(console: TerminalProcess, key: bytes) -> tuple[float, float]:
     return first_output_s, last_output_s
 
 
+def console_environ(directory: str, path: str) -> dict[str, str]:
+    environ = {
+        **os.environ,
+        "DNSLB_SOCKET": path,
+        "TERM": "xterm-256color",
+        "COLORTERM": "truecolor",
+        "PYTHONPYCACHEPREFIX": f"{directory}/cache",
+    }
+    for variable in ("PYTHONDONTWRITEBYTECODE", "NO_COLOR", "COLUMNS", "LINES"):
+        environ.pop(variable, None)
+    return environ
+
+
+@contextmanager
+def running_server(path: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+    process = subprocess.Popen([sys.executable, __file__, "serve", path, *arguments])
+    try:
+        while not os.path.exists(path):
+            time.sleep(0.05)
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+        Path(path).unlink()
+
+
+def cpu_times_during(consoles: Sequence[TerminalProcess], duration_s: float) -> list[float]:
+    """Read the output of consoles that run side by side, and return each one's CPU time."""
+    start_times_s = [process_cpu_time_s(console.pid) for console in consoles]
+    deadline = time.perf_counter() + duration_s
+    while time.perf_counter() < deadline:
+        for console in consoles:
+            console.read(0.05)
+    pairs = zip(consoles, start_times_s, strict=True)
+    return [process_cpu_time_s(console.pid) - start_s for console, start_s in pairs]
+
+
+def compare_consoles(scripts: Sequence[str], environ: dict[str, str], *, is_idle: bool) -> None:
+    """Print the CPU time of both consoles: for the start and for keys, or else for watching."""
+    consoles = [TerminalProcess(["-c", script], environ, (200, 60)) for script in scripts]
+
+    def report(label: str, times_s: Sequence[float]) -> None:
+        old_s, new_s = times_s
+        print(f"  {label:24}{old_s * 1e3:8.0f}ms{new_s * 1e3:8.0f}ms{new_s / old_s:7.2f}x")
+
+    try:
+        for console in consoles:
+            console.wait_for_output(b"last write")
+        cpu_times_during(consoles, 3)
+        if not is_idle:
+            report("watching for 20 s", cpu_times_during(consoles, 20))
+            return
+        report("start", [process_cpu_time_s(console.pid) for console in consoles])
+        key_times_s = []
+        for key in b"2jjjGgsss41" * 2:
+            for console in consoles:
+                os.write(console.fd, bytes([key]))
+            key_times_s.append(cpu_times_during(consoles, 0.7))
+        report("a key", [*map(statistics.mean, zip(*key_times_s, strict=True))])
+    finally:
+        for console in consoles:
+            console.kill()
+
+
+def compare_with(wheel: str) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        with zipfile.ZipFile(wheel) as archive:
+            archive.extractall(f"{directory}/old")
+        scripts = [DNSLBCTL_SCRIPT.replace(str(ROOT), f"{directory}/old"), DNSLBCTL_SCRIPT]
+        path = f"{directory}/here.sock"
+        environ = console_environ(directory, path)
+        for script in scripts:  # Fill the cache of byte code.
+            imports = script.replace(
+                "sys.exit(main(sys.argv[1:]))", "import dnslbctl.console.launch"
+            )
+            subprocess.run([sys.executable, "-c", imports], env=environ, check=True)
+        for shape in ("distinct", "shared"):
+            print(f"{f'{shape} servers':26}{'earlier':>10}{'this':>10}{'ratio':>8}")
+            for name_count in (0, 500):
+                with running_server(path, str(name_count), shape):
+                    compare_consoles(scripts, environ, is_idle=not name_count)
+
+
 def main(
     start_rounds: int, watch_s: float, flipped_name_counts: Sequence[int] = (50, 500, 0)
 ) -> None:
     """Run the benchmark. ``flipped_name_counts`` has the numbers of names that change state."""
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
-        environ = {
-            **os.environ,
-            "DNSLB_SOCKET": path,
-            "TERM": "xterm-256color",
-            "COLORTERM": "truecolor",
-            "PYTHONPYCACHEPREFIX": f"{directory}/cache",
-        }
-        for variable in ("PYTHONDONTWRITEBYTECODE", "NO_COLOR", "COLUMNS", "LINES"):
-            environ.pop(variable, None)
+        environ = console_environ(directory, path)
         for names in flipped_name_counts:
-            server_process = subprocess.Popen([sys.executable, __file__, "serve", path, str(names)])
-            try:
-                while not os.path.exists(path):
-                    time.sleep(0.05)
+            with running_server(path, str(names)) as server_process:
                 if not names:
                     measure_key_presses(environ)
                     continue
@@ -335,16 +409,14 @@ def main(
                     f"{TICK_S:g} s, at 200 x 60"
                 )
                 measure_watch_overhead(environ, server_process.pid, watch_s)
-            finally:
-                server_process.kill()
-                server_process.wait()
-                Path(path).unlink()
 
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["serve", path, name_count]:
-            serve_control_api(path, int(name_count))
+        case ["serve", path, name_count, *options]:
+            serve_control_api(path, int(name_count), shares_servers="shared" in options)
+        case ["compare", wheel]:
+            compare_with(wheel)
         case ["keys"]:
             main(0, 0, flipped_name_counts=(0,))
         case arguments:

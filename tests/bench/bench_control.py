@@ -22,6 +22,7 @@ from dnslb.control.serializers import (
     status_message,
     to_json,
 )
+from dnslb.control.servers import ServerQuery, server_chunks
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
@@ -112,6 +113,9 @@ def measure_shape(controller: ControllerSim) -> None:
     print_timings(
         "endpoints",
         lambda: measure_chunk_times_ms(endpoint_chunks(controller.status, controller.now)),
+    )
+    print_timings(
+        "servers", lambda: measure_chunk_times_ms(server_chunks(controller.status, ServerQuery()))
     )
     print_timings(
         "status", lambda: time_once(lambda: to_json(make_watch_state(controller).status_msg))
