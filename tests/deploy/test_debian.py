@@ -296,10 +296,14 @@ systemctl daemon-reload && systemctl enable --now dnslb
         wait_for_chats("resolved: outage")
         wait_for(lambda: not any("critical" in key for key in set(services.open_incidents)))
 
-        starts = ("failover of", "critical: outage", "warning: notification", "resolved: outage")
-        subjects = [mail["Subject"] for mail in mail_server.wait_for_mail("ops", len(starts))]
-        for texts in (subjects, *map(services.texts, CHATS)):
-            assert [sum(text.startswith(s) for text in texts) for s in starts] == [1] * 4, texts
+        def mail_subjects() -> list[str]:
+            return [mail["Subject"] for mail in mail_server.wait_for_mail("ops", 1)]
+
+        wait_for(lambda: any(text.startswith("resolved: outage") for text in mail_subjects()))
+        # The second failover withdraws the address that was in DNS as a last resort.
+        counts = {"failover of": 2, "critical": 1, "warning: notification": 1, "resolved: out": 1}
+        for texts in (mail_subjects(), *map(services.texts, CHATS)):
+            assert {s: sum(text.startswith(s) for text in texts) for s in counts} == counts, texts
         assert "kind: outage" in "".join(services.texts("Slack"))
         output = host.run("journalctl -u dnslb; dnslbctl events; dnslbctl --json status || true")
         assert "receiver 8 (ntfy) cannot be reached (Connection refused)" in output
