@@ -22,7 +22,7 @@ class NotifyArgument(NamedTuple):
     receiver: Receiver
 
 
-def read_notify_arguments(texts: Sequence[str]) -> list[NotifyArgument]:
+def read_notify_arguments(texts: tuple[str, ...]) -> list[NotifyArgument]:
     """Validate the URLs without sending anything. Raises `DnslbError`, which quotes none."""
     if len(texts) > RECEIVERS_MAX:
         raise DnslbError(f"--notify: {len(texts)} receivers exceed the limit of {RECEIVERS_MAX}")
