@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from dnslb.api.codec import from_time, to_time
-from dnslb.journal.files import DIRECTORY
+from dnslb.journal.files import DIRECTORY, list_journal_files, summary_path
 from tests.journal.recorded import recorded_and_replayed_lines
 from tests.system.harness import DaemonHarness
 
@@ -65,3 +65,26 @@ def test_an_outage_before_a_crash_is_explained_after_it(daemon_harness) -> None:
     )
     assert len(decisions) > 20
     assert replayed_decisions == decisions
+
+
+def test_daemon_starts_and_fails_over_with_a_damaged_journal(daemon_harness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    assert daemon_harness.stop() == 0
+    (path,) = list_journal_files(daemon_harness.directory / "state" / DIRECTORY)
+    # Each state line still parses, but no longer matches its checksum.
+    data = path.read_bytes().replace(b'"episodes":', b'"episodes":7')
+    path.write_bytes(data + b"\x00\xff\n" + data[:30])
+    summary_path(path).write_bytes(b"not a summary")
+
+    daemon_harness.start()
+    daemon_harness.wait(lambda: "the history has a gap" in daemon_harness.log)
+    assert path.name in daemon_harness.log
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait_octets("1")
+    result = daemon_harness.ctl("availability")
+    assert result.returncode == 0
+    assert "www.example.org" in result.stdout
+    assert "the history has a gap" in result.stderr
+    assert path.name in result.stderr
+    assert daemon_harness.stop() == 0
