@@ -22,7 +22,7 @@ from tests.dnslbctl.daemon import Daemon, running_daemon
 @pytest.fixture(autouse=True)
 def long_client_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Extend the client's timeout: the daemon's clock is frozen, so it sends no heartbeats."""
-    monkeypatch.setattr(control_api, "QUIET_S", 60.0)
+    monkeypatch.setattr(control_api, "QUIET_S", 3600.0)
 
 
 @pytest.fixture
