@@ -724,7 +724,7 @@ class _ScenarioGenerator:
     def crashing(self, name: Name) -> Iterator[Step]:
         """Let a server leave and return until flap damping delays it, and then fail the others."""
         server = self.pick_server(name)
-        for wait_s in [None] * self.random.randint(2, 4) + [5]:
+        for wait_s in [None] * self.random.randint(2, 4) + [18]:
             yield Step(
                 "fail", server, how="refused", wait=name.down_after + (name.interval or 1) + 2
             )

@@ -987,7 +987,7 @@ REGRESSION_SCENARIOS = {
             START_STEP,
             *(fail(1, 3), Step("recover", 1)) * 4,
             fail(1, 3),
-            Step("recover", 1, wait=5),
+            Step("recover", 1, wait=18),
             fail(2, 25),
         ),
     ),

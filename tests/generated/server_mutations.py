@@ -28,8 +28,8 @@ MUTATIONS = {
 }
 """By the title of the scenario in `past_bugs.py`."""
 FINDING_SEEDS = {
-    "repeated total outages never page": 250,
-    "flap damping keeps the only working server out": 148,
+    "repeated total outages never page": 550,
+    "flap damping keeps the only working server out": 610,
 }
 """A seed that finds the mutation. A change of the generator may need others."""
 
