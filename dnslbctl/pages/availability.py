@@ -69,7 +69,11 @@ def to_csv(rows: Sequence[messages.Availability | messages.ServerAvailability]) 
 
     buffer = io.StringIO()
     writer = csv.writer(buffer, lineterminator="\n")
-    if rows:
-        writer.writerow(rows[0])
-    writer.writerows(row.values() for row in rows)
+    # A list does not fit into a cell.
+    records = [
+        {key: value for key, value in row.items() if key != "recent_outages"} for row in rows
+    ]
+    if records:
+        writer.writerow(records[0])
+    writer.writerows(record.values() for record in records)
     return buffer.getvalue()

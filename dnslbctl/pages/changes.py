@@ -256,6 +256,7 @@ def folded_change_lines(changes: Sequence[messages.Change], state: str) -> list[
     example = changes[0]
     reason = f"for {example['name']}: {split_change_reason(example['reason'])[1]}"
     lines: list[Line] = [
+        [("what  ", "dim"), (sanitize(summarize_address_diff(example)), "bold")],
         [("names ", "dim"), (address_list(sorted(change["name"] for change in changes), 2), "")],
         [("why   ", "dim"), (sanitize(reason), "")],
     ]

@@ -12,6 +12,7 @@ from dnslb.control.history.incidents import IncidentQueries, collect_incidents
 from dnslb.control.history.server_availability import server_availability
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.views.status import LogEntry, OpenIncident
+from dnslbctl.pages.availability import to_csv
 from dnslbctl.state.routine_failures import routine_failures
 from tests.doubles.operations import ep, make_lb_view, make_status
 
@@ -42,6 +43,13 @@ def test_server_is_partly_down_while_some_checks_pass():
     (row,) = server_availability(records, 100)
     assert (row["partly_down_seconds"], row["down_seconds"], row["available"]) == (10, 30, 0.7)
     assert row["recent_outages"] == [{"since": to_time(20), "ended_at": to_time(50)}]
+
+
+def test_csv_has_only_plain_values():
+    rows = server_availability([record("a", (0, "up"), (10, "down"))], 100)
+    header, line = to_csv(rows).splitlines()
+    assert header.startswith("address,names,available,")
+    assert line.count(",") == header.count(",")
 
 
 def test_failure_while_drained_is_maintenance():

@@ -10,7 +10,6 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from ipaddress import IPv6Address
 from operator import itemgetter
 
 from dnslb.api import messages
@@ -136,7 +135,7 @@ class AddMemberForm(Form):
         request = raft_request(self.command, id_, address, index)
         input_error = index_error
         if not id_ or not _is_address(address):
-            input_error = "enter the member's id and its Raft address (HOST or HOST:PORT)"
+            input_error = "enter the member's id and its Raft address (HOST, HOST:PORT or [IPv6])"
         member = model.member(id_)
         address_owner = next((m for m in model.members if m["address"] == address), None)
         if address_owner is not None and address_owner["id"] != id_:
@@ -177,14 +176,9 @@ def _is_address(text: str) -> bool:
 
 
 def _with_port(address: str, port: int) -> str:
-    """Add the port to a host name or an IP address, and return any other text as it is."""
-    host = address.removeprefix("[").removesuffix("]")
-    if ":" not in host:
-        return f"{address}:{port}" if host else address
-    try:
-        return f"[{IPv6Address(host)}]:{port}"
-    except ValueError:
-        return address
+    """Add the port to a host that has none. IPv6 needs brackets, or `::1:3648` is ambiguous."""
+    lacks_port = address.endswith("]") or (address and ":" not in address)
+    return f"{address}:{port}" if lacks_port else address
 
 
 def _usual_port(members: Sequence[messages.Member]) -> int:

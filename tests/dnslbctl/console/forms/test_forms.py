@@ -134,7 +134,7 @@ def test_invalid_duration_is_flagged(text: str) -> None:
     [
         (PREVIOUS_INDEX, "-1"),
         (PREVIOUS_INDEX, "9" * 5000),
-        ("address", "fra-4"),
+        ("address", "fra-4:"),
         ("address", "fra-4:0"),
         ("address", "fra-4:" + "9" * 5000),
         ("address", "::1:3648"),
@@ -165,7 +165,7 @@ def test_commands_work_with_older_daemon_without_preview(
         await driver.press("d")
         await driver.write("disk swap")
         await driver.wait_text("no preview", "type y to confirm")
-        await driver.press("tab", "tab")
+        await driver.press("tab", "tab", "tab")
         await driver.write("y")
         await submit(driver)
         await driver.wait_text("done")
