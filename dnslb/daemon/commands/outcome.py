@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited, plural
@@ -64,7 +64,16 @@ def is_settled(
         for e in endpoints_awaiting_recovery(status, reply)
     ):
         return False
+    if command.kind == "approve" and _lists_as_held(status, command.subjects):
+        return False
     return all(_out_of_sync_reason(status, name) != _IN_PROGRESS_TEXT for name in reply.lbs)
+
+
+def _lists_as_held(status: Status, approved_ids: Collection[str]) -> bool:
+    """Return whether the status predates an approval, which takes several passes for many names."""
+    names = (c.key.name for c in status.changes if c.state == "held" and c.id in approved_ids)
+    lb_views = filter(None, map(status.loadbalancers.get, names))
+    return any(stop_reason(status, lb_view) is None for lb_view in lb_views)
 
 
 def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iterator[EndpointView]:
@@ -112,12 +121,25 @@ def describe_result(
     last_resort_lines = _describe_last_resorts(old_ips_by_lb, status, reply)
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
         return (*_describe_site(old_ips_by_lb, status, reply), *last_resort_lines)
-    address_lines = (
-        _describe_address(old_ips_by_lb, status, command, name, address)
+    address_lines = [
+        (name, line)
         for name in reply.lbs
         for address in reply.addresses
-    )
-    return (*filter(None, address_lines), *last_resort_lines)
+        if (line := _describe_address(old_ips_by_lb, status, command, name, address))
+    ]
+    if len(reply.lbs) > _DETAIL_LINES_MAX:
+        return (*_merge_names(address_lines), *last_resort_lines)
+    return (*(line for _, line in address_lines), *last_resort_lines)
+
+
+def _merge_names(lines: Iterable[tuple[str, str]]) -> Iterator[str]:
+    """Merge the lines that differ only in their name. Each is given as (name, line)."""
+    names_by_text: defaultdict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for name, line in lines:
+        before, separator, after = line.partition(f" for {name}")
+        names_by_text[before, " for " if separator else "", after].append(name)
+    for (before, separator, after), names in names_by_text.items():
+        yield f"{before}{separator}{join_limited(names, 3)}{after}" if separator else before
 
 
 # ---------------------------------------------------------------------------------- addresses

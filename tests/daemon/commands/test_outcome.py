@@ -415,3 +415,22 @@ def test_clear_reports_the_drained_addresses_that_it_publishes_as_a_last_resort(
         f"{IP_1} is still in DNS for {WWW}",
         f"{IP_2} is drained, but was added to DNS for {WWW} as a last resort",
     )
+
+
+def test_approval_is_not_settled_while_the_status_still_lists_it_as_held() -> None:
+    lb_view = make_lb_view(
+        "www.example.org", ep(f"tcp://{IP_A}:80"), ep("tcp://192.0.2.2:80"), desired=(IP_A,)
+    )
+    status = make_status(lb_view, changes=(make_change("0000000a", state="held"),))
+    reply = RespondToCommand(1, True, "approved", lbs=(lb_view.name,))
+    assert not is_settled(status, Command("approve", ("0000000a",), "kim"), reply, NOW_WALL)
+    assert is_settled(status, Command("approve", ("0000000b",), "kim"), reply, NOW_WALL)
+
+
+def test_same_result_in_many_names_is_one_line() -> None:
+    names = tuple(f"n{index:02}.example.org" for index in range(20))
+    status = make_status(*(make_lb_view(name, ep(f"tcp://{IP_A}:80", "down")) for name in names))
+    reply = RespondToCommand(1, True, "drained", lbs=names, addresses=(IP_A,))
+    command = Command("drain", (IP_A,), "kim")
+    (line,) = describe_result(dict.fromkeys(names, (IP_A,)), status, command, reply)
+    assert line == f"{IP_A} was withdrawn from DNS for {', '.join(names[:3])} and 17 more"
