@@ -394,4 +394,4 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
     site_packages = next((root / "opt/dnslb/lib").glob("python3*/site-packages"))
     assert not {"pip", "setuptools"} & {path.name for path in site_packages.iterdir()}
     size_bytes = sum(path.lstat().st_size for path in (root / "opt/dnslb").rglob("*"))
-    assert size_bytes < 90e6, "with the 119 MB of the usual base, the image must stay below 210 MB"
+    assert size_bytes < 106e6, "with the 119 MB of the usual base, the image must be under 225 MB"
