@@ -71,7 +71,7 @@ SCREENSHOTS = (
     ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "default port"),
     ScreenshotSpec("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
     ScreenshotSpec("servers", SMALL_SIZE, ("b",), "b By name"),
-    ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "other failures"),
+    ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "Note: the journal"),
     ScreenshotSpec("uptime", SMALL_SIZE, ("u",), "The bars run"),
 )
 

@@ -184,7 +184,7 @@ def test_a_whole_site_can_be_drained() -> None:
     model.apply_event(snapshot_event(status))
     row = model.lbs["a"].rows[0]
     form = build_drain_form(("a", row.id), row, model)
-    populate_previews(form, model, status)
+    populate_previews(form, model, status, which="site")
     form_values = {"which": "site", "reason": "power", "for": "2h"}
     evaluation = form.evaluate(form_values, model)
     assert evaluation.request.body["subjects"] == ["site:fra"]

@@ -21,9 +21,9 @@ def snapshot_event(status: Status) -> dict[str, Any]:
     return parse_event_data(b"".join(snapshot_chunks(1, watch_state(status))))
 
 
-def populate_previews(form: Any, model: ViewModel, status: Status) -> None:
-    """Request a preview as the console does."""
+def populate_previews(form: Any, model: ViewModel, status: Status, **selected: str) -> None:
+    """Request a preview as the console does, with these options selected."""
     model.previews = {
         preview_cache_key(commands): build_preview(status, *commands)
-        for commands in commands_per_choice(form)
+        for commands in commands_per_choice(form, selected)
     }
