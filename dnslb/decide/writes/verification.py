@@ -82,6 +82,7 @@ class PropagationTracker:
         """Use new settings, and stop verifying names that are no longer configured."""
         old_names = self._settings.by_name
         self._settings = settings
+        self._withdrawal_times.forget_absent_names(settings.by_name)
         keys = (key for key in self._withdrawal_times if key.name not in old_names)
         self._returned_keys.update(keys)
         self._returned_keys = {key for key in self._returned_keys if key.name in settings.by_name}

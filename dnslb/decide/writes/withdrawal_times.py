@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.caches import drop_oldest_unused
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, LastResponse, RRset, RRsetKey
 
@@ -31,9 +32,15 @@ class WithdrawalTimes:
     def __iter__(self) -> Iterator[RRsetKey]:
         return iter(self._writes)
 
+    def forget_absent_names(self, configured_names: Iterable[str]) -> None:
+        """Forget the names that are neither configured nor owned, except the most recent ones."""
+        present_names = self._store.decisions.owned_names().union(configured_names)
+        drop_oldest_unused(self._writes, {key for key in self._writes if key.name in present_names})
+
     def note_own_write(self, key: RRsetKey, rrset: RRset | None, now: Now) -> None:
         """Record a write of this instance; ``rrset`` is None for a deletion."""
         if rrset is None or key in self._store.decisions.metadata.withdrawn:
+            self._writes.pop(key, None)  # The most recent come last.
             self._writes[key] = (rrset.values if rrset else (), now.mono)
 
     def note_stored_writes(self, now: Now) -> None:
