@@ -94,8 +94,14 @@ class Benchmark:
         self._add_row(title, [f"{cores:.1%} of a core" for cores in self._idle_cores])
 
     async def _measure_step(self, title: str, step: Callable[[], Awaitable[None]]) -> None:
+        async def paced_step() -> None:
+            # All repetitions together take whole check intervals, like the idle measurement.
+            end_time = trio.current_time() + 2 * IDLE_S / REPETITIONS
+            await step()
+            await trio.sleep_until(end_time)
+
         start_time = trio.current_time()
-        used = await self._cpu_during(step, REPETITIONS)
+        used = await self._cpu_during(paced_step, REPETITIONS)
         elapsed_s = trio.current_time() - start_time
         net = (s - cores * elapsed_s for s, cores in zip(used, self._idle_cores, strict=True))
         self._add_row(title, [f"{net_s / REPETITIONS:.2f} CPU-s" for net_s in net])
@@ -105,12 +111,9 @@ class Benchmark:
         print(f"{title}: {', '.join(cells)}", file=sys.stderr)
 
     async def _add_name(self) -> None:
-        # All repetitions together take whole check intervals, like the idle measurement.
-        end_time = trio.current_time() + 2 * IDLE_S / REPETITIONS
         self._names.append(f"n{len(self._names)}.{DOMAIN}")
         self._write_targets()
         await self._wait_published(self._names[-1])
-        await trio.sleep_until(end_time)
 
     async def _drain_and_clear(self) -> None:
         target = {"subjects": [min(ADDRESSES)], "lb": self._names[0], "reason": "benchmark"}
