@@ -150,7 +150,7 @@ def try_add_voter(tmux: Tmux, address: str) -> str:
     tmux.send_keys("Tab")
     tmux.type_text(address)
     tmux.wait_text(f"add-voter m4 {address}")
-    tmux.send_keys("Tab", "Tab", "Tab", "Enter")
+    tmux.send_keys("Tab", "Tab", "Enter")
     screen = tmux.wait_until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
     return "" if "m4 is now a voter" in screen else " ".join(re.split(r"[\s│┃]+", screen))
 
@@ -202,7 +202,7 @@ def test_a_server_is_drained_and_the_drain_extended(
     viewer.tmux.send_keys("Enter")
     viewer.wait_for_text("‖ drained", "out")
     viewer.press_and_wait_for_text("d", "Drained", "disk swap", "extend the drain")
-    viewer.tmux.send_keys("Right")
+    viewer.tmux.send_keys("Right", "Right")
     viewer.tmux.wait_text("'disk swap' --for 2h")
     viewer.tmux.send_keys("Tab")
     viewer.tmux.type_text("4h")

@@ -11,6 +11,7 @@ from textual.widgets import Button
 
 from dnslb.api.alert_groups import grouped
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_titles import alert_title
 from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.app import Console
 from dnslbctl.console.forms.approvals import build_republish_form
@@ -83,7 +84,7 @@ def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> Non
     async def interact(driver: ConsoleDriver) -> None:
         await driver.wait_text("CRITICAL")
         alert_titles = re.findall(r"(?m)^│[> ] ✗ CRITICAL  (.*?): (?:change )?a+…", driver.text)
-        assert sorted(alert_titles) == sorted(kind.entry.title for kind in Kind)
+        assert sorted(alert_titles) == sorted(alert_title(kind, "critical") for kind in Kind)
 
     run_console(daemon.path, interact, size=(80, 3 * len(alerts)))
 

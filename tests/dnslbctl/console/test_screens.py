@@ -400,7 +400,7 @@ def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
         key_hints = []
         await driver.wait_text("press x")
         for _ in range(4):
-            key_hints.append(driver.rows()[-1].partition("w Why")[0].strip())
+            key_hints.append(driver.rows()[-1].partition("i Incidents")[0].strip())
             assert bool(key_hints[-1]) == ("press x" in driver.text)
             await driver.press("down")
         assert key_hints == ["x Review", "x Troubleshoot", "x Release", ""]
