@@ -36,20 +36,20 @@ from dnslbctl.console import background
 from dnslbctl.console.actions import PALETTE_COMMANDS, READ_ONLY_MESSAGE, CommandActions
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.feed import StateFeed
+from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.help import help_text
 from dnslbctl.console.history_pages import HistoryPages
 from dnslbctl.console.pane_layout import PaneLayout
 from dnslbctl.console.panes import details, row_filter_sort
-from dnslbctl.console.panes.folded_rows import FoldKey
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
-from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
 from dnslbctl.console.screens.incidents import IncidentsScreen
 from dnslbctl.console.screens.page import TextPageScreen
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
+from dnslbctl.console.steered_rows import SteeredKey
 from dnslbctl.console.terminal import screen_export, theme
 from dnslbctl.console.terminal.diff_writer import DiffingDriver
 from dnslbctl.console.terminal.styles import DARK_PALETTE, TextStyler

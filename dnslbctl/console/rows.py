@@ -14,8 +14,8 @@ from dnslb.api.alert_groups import shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.codec import from_time
-from dnslbctl.console.panes.folded_rows import FoldedRows, FoldKey
-from dnslbctl.console.panes.steered_rows import SteeredKey, find_steered, steered_cells
+from dnslbctl.console.folded_rows import FoldedRows, FoldKey
+from dnslbctl.console.steered_rows import SteeredKey, find_steered, steered_cells
 from dnslbctl.pages import servers as server_text
 from dnslbctl.pages.alerts import rejected_change_ids, root_cause_alerts
 from dnslbctl.pages.changes import is_rejected, summarize_address_diff

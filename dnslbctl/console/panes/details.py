@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
-from dnslbctl.console.panes.folded_rows import FoldKey
-from dnslbctl.console.panes.steered_rows import SteeredKey, find_steered, steered_lines
+from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.rows import CHANGES, TROUBLESHOOT_LABEL, RowFormatter
+from dnslbctl.console.steered_rows import SteeredKey, find_steered, steered_lines
 from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
 from dnslbctl.pages.changes import change_lines, folded_change_lines
 from dnslbctl.pages.endpoints import endpoint_lines

@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any
 
 from dnslbctl.console.columns import pane_columns
+from dnslbctl.console.folded_rows import FoldedRows
 from dnslbctl.console.panes import row_filter_sort
-from dnslbctl.console.panes.folded_rows import FoldedRows
 from dnslbctl.console.panes.multiselect import MarkedRows
-from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
+from dnslbctl.console.steered_rows import SteeredKey
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.rowlist import RowList

@@ -10,8 +10,8 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.servers import sort_servers
-from dnslbctl.console.panes.steered_rows import steered_keys, steered_search_text
 from dnslbctl.console.rows import is_lagging
+from dnslbctl.console.steered_rows import steered_keys, steered_search_text
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.state.balancer_model import BalancerModel, RowKey
 from dnslbctl.state.quorum import is_unreachable

@@ -7,8 +7,8 @@ from collections.abc import Hashable, Sequence
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslbctl.console.panes.pane_lists import PaneManager
-from dnslbctl.console.panes.steered_rows import SteeredKey
 from dnslbctl.console.rows import RowFormatter
+from dnslbctl.console.steered_rows import SteeredKey
 from dnslbctl.pages.events import fold_message
 from dnslbctl.state.balancer_model import EndpointRow, RowKey
 from dnslbctl.state.held_withdrawals import held_withdrawals
