@@ -26,6 +26,16 @@ def _parse_wheel_path(path: str) -> Path:
 
 
 @contextmanager
+def unpacked_wheel(wheel: Path) -> Iterator[Path]:
+    """Yield a temporary directory with the wheel's compiled packages."""
+    with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as directory:
+        with zipfile.ZipFile(wheel) as archive:
+            archive.extractall(directory)
+        compileall.compile_dir(directory, quiet=1)
+        yield Path(directory)
+
+
+@contextmanager
 def with_baselines(
     programs: Sequence[type[Program]], wheel: Path | None
 ) -> Iterator[list[type[Program]]]:
@@ -33,11 +43,8 @@ def with_baselines(
     if wheel is None:
         yield list(programs)
         return
-    with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as directory:
-        with zipfile.ZipFile(wheel) as archive:
-            archive.extractall(directory)
-        compileall.compile_dir(directory, quiet=1)
-        script = f"import sys; sys.path.insert(0, {directory!r}); {DNSLB_SCRIPT}"
+    with unpacked_wheel(wheel) as directory:
+        script = f"import sys; sys.path.insert(0, {str(directory)!r}); {DNSLB_SCRIPT}"
         baselines = [
             type("Baseline", (program,), {"title": baseline_title(program), "script": script})
             for program in programs
