@@ -1,6 +1,6 @@
 """Makes all DNS decisions, without I/O and without reading a clock.
 
 `controller` passes each event through the stages: `health`, `selection`, `changes` (limited by
-`guard`) and `writes`. `zones` and `state` are their memory, `status` presents the result, and
-`commands` handles operators' commands.
+`guard`) and `writes`. `watchdog` then checks their outcome, and `status` presents it. `zones` and
+`state` are the stages' memory, and `commands` handles operators' commands.
 """

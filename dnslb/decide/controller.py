@@ -70,10 +70,11 @@ from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
-from dnslb.decide.status.watchdog.failure_recorder import FailureRecorder
-from dnslb.decide.status.watchdog.leadership import LeadershipHistory
 from dnslb.decide.status.write_log import WriteLogger
 from dnslb.decide.steps import run_to_completion
+from dnslb.decide.watchdog.failover_watchdog import FailoverWatchdog
+from dnslb.decide.watchdog.failure_recorder import FailureRecorder
+from dnslb.decide.watchdog.leadership import LeadershipHistory
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
 from dnslb.decide.writes.provider_results import ProviderResultHandler
 from dnslb.decide.writes.rejection_expiry import RejectionExpiry
@@ -112,12 +113,13 @@ class Controller:
     3. Evaluate the queued load balancers (`BalancerSet`).
     4. With the lease, or in a dry run: request zone reads, and plan commits and writes
        (`WriteDispatcher`).
-    5. Request the verification of applied changes, emit log entries, and publish the status.
+    5. Request the verification of applied changes, and emit log entries.
+    6. Check the failover guarantee (`FailoverWatchdog`), and publish the status.
 
     A pass evaluates and plans a bounded amount. If work is left, `deadline` is due at once, so that
-    new events are handled in between. Followers run steps 1 to 3 and publish a status too, which
-    keeps them ready to take over. A report or zone result in a backlog gets only step 1, and shares
-    the other steps with the events behind it (`BacklogTracker`).
+    new events are handled in between. Followers run steps 1 to 3 and step 6 too, which keeps them
+    ready to take over. A report or zone result in a backlog gets only step 1, and shares the
+    other steps with the events behind it (`BacklogTracker`).
 
     No write is requested without the lease, or before its intent is durable. A command that changes
     stored state takes effect only once it is durable. The same events at the same times give the
@@ -152,6 +154,13 @@ class Controller:
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
         self._leadership = LeadershipHistory()
+        self._watchdog = FailoverWatchdog(
+            zones,
+            store,
+            self._writer.queue.held_changes,
+            self._balancers.failures,
+            self._leadership,
+        )
         self._failure_recorder = FailureRecorder(store, self._balancers, self._writer.propagation)
         self._status_builder = StatusBuilder(
             self._agents,
@@ -244,9 +253,9 @@ class Controller:
         self._update_writer_role(now)
         self._actions += yield from self._writer.verify(self._is_writer, now)
         self._actions += self._log.take_entries()
-        yield from self._publish_status(evaluated_names, now)
+        yield from self._check_and_publish(evaluated_names, now)
         if self._lease is not None and self._store.is_ready and self._store.error is None:
-            self._actions += self._failure_recorder.propose(self._status_builder.watchdog, now)
+            self._actions += self._failure_recorder.propose(self._watchdog.report, now)
         self._scheduler.end_pass(now.mono)
         self._last_deadline = now.mono if has_pending_work else self._next_deadline(now)
         return self._actions
@@ -733,17 +742,23 @@ class Controller:
     def _pass_context(self, now: Now) -> PassContext:
         return PassContext(self._settings, self._balancers.by_name, self._lease, self._gate, now)
 
-    def _publish_status(self, evaluated_names: list[str], now: Now) -> Iterator[None]:
+    def _check_and_publish(self, evaluated_names: list[str], now: Now) -> Iterator[None]:
+        """Run the watchdog and publish a status, unless the status's rate limit defers both."""
+        context = self._pass_context(now)
+        self._watchdog.note_pass(evaluated_names)
+        self._status_builder.note_pass(evaluated_names)
+        if self._status_builder.try_defer(context, self._actions):
+            return
+        tally = self._balancers.cast_tally
+        yield from self._watchdog.scan_if_due(context, tally, self._history.revision)
         status = yield from self._status_builder.build(
-            self._pass_context(now),
-            evaluated_names,
+            context,
+            self._watchdog.report,
             self._fenced_out_lease,
             self._log.counters,
-            self._actions,
             is_writer=self._is_writer,
         )
-        if status is not None:
-            self._actions.append(PublishStatus(status))
+        self._actions.append(PublishStatus(status))
 
     @property
     def _reads_zones(self) -> bool:
@@ -757,6 +772,7 @@ class Controller:
             self._scheduler.next_due_mono(now.mono),
             self._check_detector.next_due_mono(now),
             self._status_builder.next_due_mono(now),
+            self._watchdog.due_mono,
             self._leadership.next_due_mono(now.mono),
             self._lingering.due_mono,
         ]

@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.decide.status.watchdog import failure_recorder
+from dnslb.decide.watchdog import failure_recorder
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

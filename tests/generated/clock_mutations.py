@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.health.failure_clocks import FailureClock, FailureClocks
-from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.watchdog.evidence import WatchedName
+from dnslb.decide.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import Lease
@@ -23,7 +23,7 @@ from tests.generated.past_bugs import REGRESSION_SCENARIOS
 
 _DECIDE = "dnslb.decide"
 _real_take_over_zones = Controller._take_over_zones
-_real_end_of_down_after = FailoverWatchdog._end_of_down_after
+_real_end_of_down_after = WatchedName.end_of_down_after
 
 
 def _forget_failures(
@@ -52,10 +52,10 @@ def _take_over_as_new_leader(controller: Controller, lease: Lease, now: Now) -> 
 
 
 def _due_from_last_leader_change(
-    watchdog: FailoverWatchdog, lb: LoadBalancer, address: str, deadline: WithdrawalDeadline
+    name: WatchedName, address: str, deadline: WithdrawalDeadline
 ) -> float:
-    due_mono = _real_end_of_down_after(watchdog, lb, address, deadline)
-    due_mono = max(due_mono, watchdog._leadership._tenure_since_mono or due_mono)
+    due_mono = _real_end_of_down_after(name, address, deadline)
+    due_mono = max(due_mono, name.scan.leadership._tenure_since_mono or due_mono)
     deadline.backdate(due_mono)
     deadline._elapsed_s = 0.0
     return due_mono
@@ -79,7 +79,7 @@ MUTATIONS = {
         expected_violation="silent"
     ),
     "leader changes restart the deadline of the guarantee": Mutation(
-        f"{_DECIDE}.status.watchdog.failover_watchdog.FailoverWatchdog._end_of_down_after",
+        f"{_DECIDE}.watchdog.evidence.WatchedName.end_of_down_after",
         _due_from_last_leader_change,
         "silent",
     ),

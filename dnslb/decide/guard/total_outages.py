@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from dnslb.model.current_time import Now
-from dnslb.model.state.stored_failures import StoredTimer
+from dnslb.model.state.stored_failures import StoredTimer, stored_start
 from dnslb.model.state.stored_state import LbAddress
 
 REPUBLISH_WINDOW_S = 600.0
@@ -134,8 +134,8 @@ class OutageTracker:
     def is_current_recovery(self, lb: str, stored: StoredTimer, now: Now) -> bool:
         """Return whether a stored recovery belongs to the current outage, and had no relapse."""
         recovery = self._recoveries_by_lb.get(lb)
-        has_relapsed = recovery is not None and stored.began_before(recovery.all_down_mono, now)
-        return self.has_total_outage(lb) and not (has_relapsed or stored.is_expired(now))
+        relapsed_mono = -math.inf if recovery is None else recovery.all_down_mono
+        return self.has_total_outage(lb) and stored_start(stored, now, relapsed_mono) < math.inf
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""

@@ -27,6 +27,7 @@ from dnslb.decide.status.alerts.changes import (
     reverted_drift_alerts,
 )
 from dnslb.decide.status.alerts.declared_names import for_teams
+from dnslb.decide.status.alerts.failover import FailoverAlertBuilder
 from dnslb.decide.status.alerts.instance import (
     fenced_out_alert,
     read_only_alerts,
@@ -38,10 +39,9 @@ from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_ale
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.status.watchdog.failover_alerts import FailoverAlertBuilder
-from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.watchdog.leadership import LeadershipHistory
 from dnslb.decide.status.zone_view import build_zone_view
+from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
+from dnslb.decide.watchdog.leadership import LeadershipHistory
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -137,9 +137,7 @@ class StatusBuilder:
         self._zone_views: Mapping[str, ZoneView] = {}
         self._site_totals = _SiteCountAggregator()
         self._alert_list = AlertCollector()
-        self.watchdog = FailoverWatchdog(
-            zones, store, history, plan_queue.held_changes, balancers.failures, leadership
-        )
+        self._watchdog_report: WatchdogReport | None = None
         self._failover_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
@@ -154,31 +152,26 @@ class StatusBuilder:
         self._released_names: tuple[str, ...] = ()
         self._released_cache_key: object = None
 
+    def note_pass(self, evaluated_names: Collection[str]) -> None:
+        """Remember for the next status which load balancers and zones a pass may have changed."""
+        self._evaluated_names.update(dict.fromkeys(evaluated_names))
+        self._changed_zones |= self._zones.changed
+
     def build(
         self,
         context: PassContext,
-        evaluated_names: Collection[str],
+        watchdog_report: WatchdogReport,
         fenced_lease: FencedOutLease | None,
         counters: Mapping[str, float],
-        actions: Iterable[Action],
         *,
         is_writer: bool,
-    ) -> Generator[None, None, Status | None]:
-        """Return a new status, or None if rate limiting defers it until `next_due_mono`.
-
-        ``evaluated_names`` has the load balancers that may have changed in this pass, and
-        ``actions`` the pass's actions so far.
-        """
+    ) -> Generator[None, None, Status]:
+        """Return a new status."""
         settings = context.settings
         operator = self._store.operator
         now = context.now
-        self._evaluated_names.update(dict.fromkeys(evaluated_names))
-        self._changed_zones |= self._zones.changed
-        if self._should_defer(context, actions):
-            return None
-        evaluated_names = self._evaluated_names
         yield from self._update_balancers(context.balancers, settings)
-        yield from self._update_blocked_failovers(context, evaluated_names)
+        yield from self._update_failover_alerts(context, watchdog_report)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released_names(context.balancers)
@@ -261,16 +254,13 @@ class StatusBuilder:
             self._alert_list.update_check_detection(name, text)
         self._check_detector.changed_problem_names.clear()
 
-    def _update_blocked_failovers(
-        self, context: PassContext, lb_names: Collection[str]
+    def _update_failover_alerts(
+        self, context: PassContext, report: WatchdogReport
     ) -> Iterator[None]:
-        """Run the watchdog, and rebuild its alerts if it scanned."""
-        watchdog = self.watchdog
-        tally = self._balancers.cast_tally
-        old_blocked_failovers = watchdog.blocked_failovers
-        yield from watchdog.scan(context, tally, lb_names, zones_changed=bool(self._changed_zones))
-        if watchdog.blocked_failovers is old_blocked_failovers:
+        """Word the watchdog's findings, if it has scanned since the last status."""
+        if report is self._watchdog_report:
             return
+        self._watchdog_report = report
         builder = FailoverAlertBuilder(
             context,
             self._zones,
@@ -278,11 +268,11 @@ class StatusBuilder:
             self._store.error,
             self._check_detector.problems_by_name,
             self._balancers.failures,
-            awaits_anchors=tally.states != self._balancers.vote_tally.states,
+            awaits_anchors=self._balancers.cast_tally.states != self._balancers.vote_tally.states,
             is_attended=self._leadership.is_attended(context.now.mono),
         )
         self._failover_alerts = []
-        for alert in builder.build(watchdog.blocked_failovers, watchdog.possibly_down):
+        for alert in builder.build(report.blocked_failovers, report.possibly_down):
             self._failover_alerts.append(alert)
             yield
 
@@ -312,8 +302,11 @@ class StatusBuilder:
         alerts = [a for a in alerts if (a.kind, a.subject) not in expected_alert_keys]
         return alerts, is_starting
 
-    def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
-        """Return whether to defer the status, which is expensive to build with many names."""
+    def try_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
+        """Defer the status until `next_due_mono` if it can wait, and return whether it does.
+
+        It is expensive to build with many names. ``actions`` are those of the pass so far.
+        """
         old_cache_key = self._cache_key
         operator = self._store.operator
         self._cache_key = (context.settings, context.lease, context.gate.blocks_writes, operator)
@@ -334,7 +327,7 @@ class StatusBuilder:
     def next_due_mono(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
         due = [self._deferred_until_mono, self._gate_alert_mono, *self._restart_deadlines.values()]
-        due += (*self._first_report_due.values(), self.watchdog.due_mono)
+        due += self._first_report_due.values()
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := next_override_warning_s(self._store.operator, now)) is not None:

@@ -9,6 +9,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.caches import drop_oldest_unused
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, LastResponse, RRset, RRsetKey
+from dnslb.model.state.stored_failures import stored_start
 
 _NO_RESPONSE = LastResponse()
 
@@ -71,8 +72,7 @@ class WithdrawalTimes:
         if values != (rrset.values if rrset else ()):
             written_mono = now.mono
         row = self._store.facts.lagging_rrsets.get(str(key))
-        if row is not None and not row.is_expired(now):
-            written_mono = min(written_mono, row.start_mono(now))
+        written_mono = min(written_mono, stored_start(row, now))
         written_wall = now.wall - (now.mono - written_mono)
         response = self.stored_response(key)
         return ExpectedRRset(key, rrset, None, written_mono, written_wall, response)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 
 from dnslb.model.current_time import Now
@@ -62,6 +63,17 @@ class StoredTimer:
 
     def is_expired(self, now: Now) -> bool:
         return self.remaining_s(now) <= 0
+
+
+def stored_start(row: StoredTimer | None, now: Now, refuted_mono: float = -math.inf) -> float:
+    """Return when a stored condition began; infinite if its row is missing or does not count.
+
+    A row does not count once it has expired, or if it began before ``refuted_mono``, when this
+    process saw that the condition was false.
+    """
+    if row is None or row.is_expired(now) or row.began_before(refuted_mono, now):
+        return math.inf
+    return row.start_mono(now)
 
 
 @dataclass(frozen=True, slots=True)

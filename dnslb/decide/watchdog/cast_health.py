@@ -5,9 +5,11 @@ This repeats a little of address selection on purpose, so that a bug there canno
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
@@ -60,7 +62,48 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
     return health
 
 
-def minority_down_addresses(
+class CastHealthCache:
+    """Keeps one name's classification, since most scans are caused by a change to another name."""
+
+    def __init__(self) -> None:
+        self._inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
+        self._health = CastHealth()
+
+    def classify(self, lb: LoadBalancer, votes: list[int], operator: OperatorState) -> CastHealth:
+        if (inputs := (lb, votes, operator)) != self._inputs:
+            self._health = classify_addresses(*inputs)
+            self._inputs = inputs
+        return self._health
+
+
+def last_majorities(
+    lb: LoadBalancer,
+    votes: list[int],
+    clocks: Mapping[str, FailureClock],
+    alternatives: Iterable[str],
+) -> list[int]:
+    """Replace unknown votes: a failed address stays down, and its ``alternatives`` stay up."""
+    if not clocks:
+        return votes
+    failed_addrs = (a for a, clock in clocks.items() if clock.confirmed_mono is not None)
+    last_votes = dict.fromkeys(alternatives, UP) | dict.fromkeys(failed_addrs, DOWN)
+    return [
+        last_votes.get(endpoint.address, vote) if vote == UNKNOWN else vote
+        for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True)
+    ]
+
+
+def with_unchecked_failures(health: CastHealth, clocks: Mapping[str, FailureClock]) -> CastHealth:
+    """Add the failed addresses that are no longer listed, and so have no votes."""
+    addresses = [
+        address
+        for address, clock in clocks.items()
+        if clock.confirmed_mono is not None and clock.expires_mono < math.inf
+    ]
+    return replace(health, failing_ips=[*health.failing_ips, *addresses]) if addresses else health
+
+
+def disputed_addresses(
     lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally, unknown_addrs: Collection[str]
 ) -> list[str]:
     """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""

@@ -18,8 +18,8 @@ from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S, FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import CommitOwner, StoreClient
-from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
+from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
+from dnslb.decide.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
@@ -65,7 +65,7 @@ class FailureRecorder:
         self._inputs: tuple[Deadlines, Facts | None] = ({}, None)
         self._proposed = Facts()
 
-    def propose(self, watchdog: FailoverWatchdog, now: Now) -> list[Commit]:
+    def propose(self, watchdog: WatchdogReport, now: Now) -> list[Commit]:
         """Return a commit of the rows that have changed, or [] if none is needed now."""
         deadlines = watchdog.deadlines
         if deadlines is not self._inputs[0] or self._store.facts is not self._inputs[1]:
@@ -119,7 +119,7 @@ class FailureRecorder:
         facts = self._store.uncorrected_facts
         return Facts(**{name: facts.table(name) for name in TIMER_TABLE_NAMES})
 
-    def _current_facts(self, watchdog: FailoverWatchdog, now: Now) -> Facts:
+    def _current_facts(self, watchdog: WatchdogReport, now: Now) -> Facts:
         """Return the tables as they should be stored."""
         stored = self._store.facts
         configured_names = self._balancers.by_name
@@ -154,7 +154,7 @@ class FailureRecorder:
         )
 
     def _recovery_rows(
-        self, watchdog: FailoverWatchdog, now: Now
+        self, watchdog: WatchdogReport, now: Now
     ) -> Iterator[tuple[str, StoredTimer]]:
         """Yield the rows of the grace periods that keep a failed address in DNS."""
         outages = self._store.decisions.guard.outages
@@ -210,7 +210,7 @@ class FailureRecorder:
         return self._is_reached(refresh_mono, now) or row.is_expired(now)
 
     def _current_rows(
-        self, watchdog: FailoverWatchdog, lags: Mapping[str, StoredLag], now: Now
+        self, watchdog: WatchdogReport, lags: Mapping[str, StoredLag], now: Now
     ) -> Iterator[tuple[str, StoredFailure]]:
         """Yield the rows that should be stored, those that can lead to a page first.
 
@@ -252,7 +252,7 @@ class FailureRecorder:
                 yield key, self._to_row(name, clock, deadlines.get(name, {}).get(address), now)
 
     def _renew(
-        self, key: str, row: StoredFailure, watchdog: FailoverWatchdog, now: Now
+        self, key: str, row: StoredFailure, watchdog: WatchdogReport, now: Now
     ) -> StoredFailure | None:
         """Return a stored failure as it should be stored now, or None if it is obsolete."""
         name, address = split_failure_key(key)

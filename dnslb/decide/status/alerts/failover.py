@@ -22,8 +22,8 @@ from dnslb.decide.status.alerts.zones import (
 from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.status.watchdog.failover_watchdog import BlockedFailover
 from dnslb.decide.status.zone_view import describe_write_block
+from dnslb.decide.watchdog.rules import BlockedFailover
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry

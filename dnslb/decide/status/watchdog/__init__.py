@@ -1,1 +1,0 @@
-"""Checks the failover guarantee independently of the planner, and reports what breaks it."""

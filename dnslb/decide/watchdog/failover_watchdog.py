@@ -1,0 +1,250 @@
+"""Scans the names for failovers that should have happened and have not.
+
+For each name that may have a failed or unknown address, a scan collects the evidence, advances the
+timers and applies the rules. A name is exempt while its DNS updates are paused, or if it is
+declared and has never been in service.
+
+Every member scans, so that no leader change restarts a timer. Only the reporting differs:
+
+- The lease holder reports `failover-blocked` and the warning `possibly-down`.
+- A follower reports nothing while it knows a leader, and some leader has lasted 15 s during the
+  last 20 s (`LeadershipHistory.is_delegated`). Otherwise it reports `failover-blocked` itself.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.health.failure_clocks import FailureClocks
+from dnslb.decide.health.votes import VoteTally
+from dnslb.decide.selection.overrides import find_pause
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.watchdog.cast_health import (
+    CastHealthCache,
+    classify_addresses,
+    disputed_addresses,
+    last_majorities,
+    with_unchecked_failures,
+)
+from dnslb.decide.watchdog.dns_view import DnsView
+from dnslb.decide.watchdog.evidence import Scan, WatchedName
+from dnslb.decide.watchdog.leadership import LeadershipHistory
+from dnslb.decide.watchdog.rules import BlockedFailover, find_blocked_failover
+from dnslb.decide.watchdog.timers import NameTimers
+from dnslb.decide.watchdog.wakeup import Wakeup
+from dnslb.decide.watchdog.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_failures import failure_key
+from dnslb.model.votes.health import DOWN, UNKNOWN
+
+_NAMES_PER_S = 5000
+"""Limits the rate of scans in large installations."""
+_FOLLOWER_NAMES_PER_S = 1000
+"""The same without the lease, to leave the CPU to a leader on the same machine."""
+
+
+@dataclass(slots=True)
+class WatchdogReport:
+    """The result of one scan: the findings to raise alerts for, and the timers to store."""
+
+    blocked_failovers: list[BlockedFailover] = field(default_factory=list)
+    possibly_down: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """By name, the addresses that have had a down vote but no majority for too long."""
+    published_failures: dict[str, list[str]] = field(default_factory=dict)
+    """The failed addresses in DNS, by name. Those that are kept on purpose lack a deadline."""
+    deadlines: dict[str, dict[str, WithdrawalDeadline]] = field(default_factory=dict)
+    """By name and address."""
+    unknown_since: dict[str, float] = field(default_factory=dict)
+    """Since when each name has had no address of known health."""
+    disputed_since: dict[str, float] = field(default_factory=dict)
+    """By `failure_key`, when each address that lacks a majority first had a down vote."""
+
+    def add_timers(self, name: str, timers: NameTimers) -> None:
+        if timers.withdrawals.deadlines:
+            self.deadlines[name] = timers.withdrawals.deadlines
+        if timers.unknown.since_mono is not None:
+            self.unknown_since[name] = timers.unknown.since_mono
+        for address, since_mono in timers.disputes.since_by_address.items():
+            self.disputed_since[failure_key(name, address)] = since_mono
+
+
+@dataclass(slots=True)
+class _NameState:
+    """What is kept about a name from one scan to the next."""
+
+    timers: NameTimers = field(default_factory=NameTimers)
+    current_health: CastHealthCache = field(default_factory=CastHealthCache)
+
+
+class FailoverWatchdog:
+    """Scans all names when an input has changed, and when a time limit expires."""
+
+    def __init__(
+        self,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        held_changes: Mapping[str, HeldChange],
+        failures: FailureClocks,
+        leadership: LeadershipHistory,
+    ) -> None:
+        self._zones = zones
+        self._store = store
+        self._held_changes = held_changes
+        self._failures = failures
+        self._leadership = leadership
+        self.report = WatchdogReport()
+        """The latest result. Each scan replaces the object."""
+        self.due_mono = math.inf
+        """When to call `scan_if_due` again even if no input changes."""
+        self._states: dict[str, _NameState] = {}
+        self._inputs: tuple[object, ...] = ()
+        self._has_noted_change = False
+        self._changed_mono = math.inf
+        """When the oldest change that has not been scanned yet was noticed."""
+        self._not_before_mono = -math.inf
+        """The earliest time that the rate limit allows for the next scan."""
+
+    def note_pass(self, evaluated_names: Iterable[str]) -> None:
+        """Note whether a pass has changed a zone, or a name that is being watched."""
+        if self._zones.changed or not self._states.keys().isdisjoint(evaluated_names):
+            self._has_noted_change = True
+
+    def scan_if_due(
+        self, context: PassContext, tally: VoteTally, changes_revision: int
+    ) -> Iterator[None]:
+        """Update ``report``. ``changes_revision`` counts the planned and held DNS changes."""
+        settings = context.settings
+        now_mono = context.now.mono
+        if not (settings.providers and settings.agents) or settings.dry_run:
+            self._stop()
+            return
+        leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
+        stored = (self._store.operator, self._store.facts, changes_revision)
+        has_new_service = self._store.new_names.has_obsolete_marks
+        health = (tally.states, tally.downs, self._failures.revision)
+        inputs = (health, settings, stored, leaders, has_new_service)
+        if self._has_noted_change or inputs != self._inputs:
+            self._changed_mono = min(self._changed_mono, now_mono)
+            self.due_mono = min(self.due_mono, self._not_before_mono)
+        self._has_noted_change = False
+        self._inputs = inputs  # Equal but distinct inputs would be compared in depth every time.
+        if now_mono < self.due_mono:
+            return
+        scan = self._new_scan(context, tally)
+        self.report = yield from self._scan_names(scan, settings)
+        self._changed_mono = math.inf
+        self._not_before_mono = now_mono + _scan_interval_s(context)
+        self.due_mono = max(scan.wakeup.due_mono, self._not_before_mono)
+
+    def _stop(self) -> None:
+        """Forget all timers, because nothing is expected to fail over."""
+        if self._inputs:
+            self.report = WatchdogReport()
+        self._states = {}
+        self._inputs = ()
+        self.due_mono = math.inf
+
+    def _new_scan(self, context: PassContext, tally: VoteTally) -> Scan:
+        dns = DnsView(
+            self._zones,
+            self._store,
+            self._held_changes.values(),
+            context,
+            is_last_holder=self._leadership.is_last_holder,
+        )
+        return Scan(
+            now=context.now,
+            changed_mono=min(self._changed_mono, context.now.mono),
+            has_lease=context.lease is not None,
+            tally=tally,
+            balancers=context.balancers,
+            dns=dns,
+            zones=self._zones,
+            store=self._store,
+            leadership=self._leadership,
+            wakeup=Wakeup(context.now.mono),
+        )
+
+    def _scan_names(self, scan: Scan, settings: Settings) -> Generator[None, None, WatchdogReport]:
+        report = WatchdogReport()
+        # A name that is removed and restored keeps its deadlines, for as long as its clocks last.
+        absent_names = (name for name in self.report.deadlines if name not in settings.by_name)
+        states = {name: self._states[name] for name in absent_names if self._failures.of(name)}
+        for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
+            removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
+            votes = [scan.tally.states[index] for index in (*indexes, *removed_idx)]
+            clocks = self._failures.of(lb.name)
+            is_emptied = not (votes or lb.fault)
+            if clocks or DOWN in votes or UNKNOWN in votes or is_emptied:
+                published = scan.dns.published(lb, clocks)
+                if failed_addrs := [address for address in clocks if address in published]:
+                    report.published_failures[lb.name] = failed_addrs
+                if not self._is_exempt(lb, settings):
+                    state = states[lb.name] = self._states.get(lb.name) or _NameState()
+                    name = self._collect_evidence(scan, lb, indexes, votes, published, state)
+                    _check_name(name, state.timers, report)
+            yield
+        self._states = states
+        for lb_name, state in states.items():
+            report.add_timers(lb_name, state.timers)
+        return report
+
+    def _collect_evidence(
+        self,
+        scan: Scan,
+        lb: LoadBalancer,
+        indexes: Iterable[int],
+        votes: list[int],
+        published: Mapping[str, bool],
+        state: _NameState,
+    ) -> WatchedName:
+        operator = self._store.operator
+        clocks = self._failures.of(lb.name)
+        current_health = state.current_health.classify(lb, votes, operator)
+        last_votes = last_majorities(lb, votes, clocks, state.timers.withdrawals.alternatives)
+        is_same = last_votes == votes
+        last_health = current_health if is_same else classify_addresses(lb, last_votes, operator)
+        return WatchedName(
+            scan=scan,
+            lb=lb,
+            balancer=scan.balancers[lb.name],
+            current_health=current_health,
+            health=with_unchecked_failures(last_health, clocks),
+            disputed_addrs=disputed_addresses(lb, indexes, scan.tally, current_health.unknown_ips),
+            clocks=clocks,
+            published=published,
+        )
+
+    def _is_exempt(self, lb: LoadBalancer, settings: Settings) -> bool:
+        """Return whether the guarantee leaves out a name, because it is new or paused."""
+        if lb.table and self._store.new_names.is_new(lb.name):
+            return True
+        zone = self._zones.name_zones.get(lb.name)
+        provider = settings.provider_of(lb.name)
+        return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
+
+
+def _check_name(name: WatchedName, timers: NameTimers, report: WatchdogReport) -> None:
+    """Advance a name's timers, and add the findings that this instance must report."""
+    scan = name.scan
+    timers.advance(name)
+    finding = find_blocked_failover(name, timers)
+    if finding is None:
+        scan.wakeup.request(timers.unknown.alert_mono)
+    elif not scan.leadership.is_delegated(scan.now.mono):
+        report.blocked_failovers.append(finding)
+    if timers.disputes.late_addrs and scan.has_lease:
+        report.possibly_down[name.lb.name] = timers.disputes.late_addrs
+
+
+def _scan_interval_s(context: PassContext) -> float:
+    """Return the minimum time between two scans."""
+    name_count = len(context.settings.loadbalancers)
+    names_per_s = _FOLLOWER_NAMES_PER_S if context.lease is None else _NAMES_PER_S
+    return name_count / names_per_s if name_count > UNBATCHED_NAMES_MAX else 0.0

@@ -1,0 +1,176 @@
+"""Times the conditions of one name that the guarantee limits.
+
+| timer              | runs while                                  | is late after                 |
+|--------------------|---------------------------------------------|-------------------------------|
+| `WithdrawalTimers` | a failed address in DNS has an alternative  | `down-after` + 30 s (+ 20 s)  |
+| `AllDownTimer`     | every published address has failed          | `down-after` + 30 s (+ 20 s)  |
+| `UnknownTimer`     | the health of the name is unknown           | 60 s, or 3 checks if longer   |
+| `DisputeTimers`    | an address has a down vote, but no majority | 60 s                          |
+
+The 20 s are the most that waits for leaders can add. The timers run on every member.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S
+from dnslb.decide.watchdog.evidence import WatchedName
+from dnslb.decide.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
+from dnslb.decide.watchdog.withdrawal_timers import WithdrawalTimers
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.state.stored_failures import failure_key, stored_start
+
+ALL_UNKNOWN_S_MAX = 60.0
+ALL_UNKNOWN_INTERVALS_MAX = 3
+"""How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
+POSSIBLY_DOWN_ALERT_S = 60.0
+"""How long an address may be unknown with a down vote before a warning fires."""
+
+
+class NameTimers:
+    """All timers of one name."""
+
+    def __init__(self) -> None:
+        self.withdrawals = WithdrawalTimers()
+        self.all_down = AllDownTimer()
+        self.unknown = UnknownTimer()
+        self.disputes = DisputeTimers()
+
+    def advance(self, name: WatchedName) -> None:
+        self.withdrawals.advance(name)
+        self.all_down.advance(name, self.withdrawals)
+        self.unknown.advance(name)
+        self.disputes.advance(name)
+
+
+class AllDownTimer:
+    """Runs while the provider has only failed addresses, whether or not there is an alternative.
+
+    Nothing pauses it, and publishing another failed address as a last resort does not restart it.
+    """
+
+    def __init__(self) -> None:
+        self.addresses: Sequence[str] = ()
+        """The published addresses, if all of them have failed."""
+        self.has_unlisted = False
+        """Whether the provider also has addresses that this instance does not list or check."""
+        self.is_late = False
+        """Whether the time is up, and no `all-down` alert takes the place of the watchdog's."""
+        self._has_expired = False
+        self._oldest: WithdrawalDeadline | None = None
+        """The oldest deadline since the timer started, also of an address that has left DNS."""
+
+    def advance(self, name: WatchedName, withdrawals: WithdrawalTimers) -> None:
+        failed_addrs = withdrawals.unwanted_addrs
+        # A write that may have added a healthy address is no proof that clients get one.
+        # If no address is confirmed, the failed ones may be all that the provider has.
+        confirmed_addrs = [a for a, is_confirmed in name.published.items() if is_confirmed]
+        dns_addrs = confirmed_addrs or failed_addrs
+        # An address that this instance does not list, as with an old file, is no excuse either.
+        unlisted_addrs = set(dns_addrs).difference(name.lb.addresses, failed_addrs)
+        listed_addrs = [address for address in dns_addrs if address not in unlisted_addrs]
+        if not (listed_addrs and set(failed_addrs).issuperset(listed_addrs)):
+            self._stop()
+            return
+        self.addresses = listed_addrs
+        self.has_unlisted = bool(unlisted_addrs)
+        deadlines = [withdrawals.deadlines[address] for address in listed_addrs]
+        if self._oldest is not None:
+            deadlines.append(self._oldest)
+        self._oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
+        # If an old file says that all are down, `all-down` does not describe what clients get.
+        is_outdated = self.has_unlisted and name.lb.name in name.scan.dns.names_with_held_config
+        is_replaced = name.has_all_down_alert and not is_outdated
+        if not (self._has_expired or is_replaced):
+            due_mono = max(name.end_of_down_after(a, self._oldest) for a in listed_addrs)
+            alert_mono = due_mono + allowed_delay_s(name.leader_wait_s(due_mono))
+            self._has_expired = name.scan.now.mono >= alert_mono
+            name.scan.wakeup.request(alert_mono)
+        self.is_late = self._has_expired and not is_replaced
+
+    def _stop(self) -> None:
+        self.addresses = ()
+        self.has_unlisted = False
+        self.is_late = False
+        self._has_expired = False
+        self._oldest = None
+
+
+class UnknownTimer:
+    """Runs while the health of a name is unknown, so that a failure would go unnoticed."""
+
+    def __init__(self) -> None:
+        self.since_mono: float | None = None
+        self.alert_mono = math.inf
+        self._is_restored = False
+
+    def advance(self, name: WatchedName) -> None:
+        if not _is_unknown(name):
+            self.since_mono = None
+            self.alert_mono = math.inf
+            return
+        if self.since_mono is None:
+            self.since_mono = name.scan.changed_mono
+        limit_s = _unknown_limit_s(name.lb)
+        row = name.scan.store.facts.unknown_names.get(name.lb.name)
+        if not self._is_restored and stored_start(row, name.scan.now) < math.inf:
+            self._is_restored = True
+            stored_mono = stored_start(row, name.scan.now, refuted_mono=_last_known_mono(name))
+            # However old the row is, the first checks get their time before the alert fires.
+            earliest_mono = self.since_mono + FIRST_CHECKS_S - limit_s
+            self.since_mono = min(self.since_mono, max(stored_mono, earliest_mono))
+        self.alert_mono = self.since_mono + limit_s
+
+
+def _is_unknown(name: WatchedName) -> bool:
+    """Return whether a name's health is unknown. A failed address outside DNS tells nothing."""
+    health = name.current_health
+    if not health.known:
+        # A name without any endpoint is unknown too, if it has addresses in DNS.
+        is_emptied = not name.lb.endpoints and (name.lb.removed or name.published)
+        return bool(health.unknown_ips or is_emptied)
+    has_known = health.up_ips or any(address in name.published for address in health.failing_ips)
+    return not has_known and any(address in name.published for address in health.unknown_ips)
+
+
+def _last_known_mono(name: WatchedName) -> float:
+    """Return when this process last knew a name's health, in the sense of `_is_unknown`."""
+    known_times = (
+        damper.known_mono
+        for address, damper in name.balancer.dampers.items()
+        if address in name.published or address not in name.clocks
+    )
+    return max(known_times, default=-math.inf)
+
+
+def _unknown_limit_s(lb: LoadBalancer) -> float:
+    slowest_s = max((endpoint.monitor.interval_s for endpoint in lb.endpoints), default=0.0)
+    return max(ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX * slowest_s)
+
+
+class DisputeTimers:
+    """Runs for each address of unknown health from its first down vote. Only a majority ends it."""
+
+    def __init__(self) -> None:
+        self.since_by_address: dict[str, float] = {}
+        self.late_addrs: tuple[str, ...] = ()
+        """The addresses whose time is up, and that have a down vote now."""
+
+    def advance(self, name: WatchedName) -> None:
+        scan = name.scan
+        since_by_address = {}
+        for address in name.current_health.unknown_ips:
+            new_mono = scan.changed_mono if address in name.disputed_addrs else math.inf
+            row = scan.store.facts.disputes.get(failure_key(name.lb.name, address))
+            known_mono = name.balancer.dampers[address].known_mono
+            stored_mono = stored_start(row, scan.now, refuted_mono=known_mono)
+            since_mono = min(self.since_by_address.get(address, new_mono), stored_mono)
+            if since_mono < math.inf:
+                since_by_address[address] = since_mono
+        self.since_by_address = since_by_address
+        alert_times = {a: since_by_address[a] + POSSIBLY_DOWN_ALERT_S for a in name.disputed_addrs}
+        self.late_addrs = tuple(a for a, mono in alert_times.items() if scan.now.mono >= mono)
+        for alert_mono in alert_times.values():
+            scan.wakeup.request(alert_mono)
