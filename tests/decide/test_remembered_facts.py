@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.decide.watchdog import failure_recorder
+from dnslb.decide.watchdog import timer_rows
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -298,7 +298,7 @@ def test_failure_in_a_rejected_withdrawal_keeps_its_start_over_a_restart():
 
 
 def test_failures_kept_on_purpose_leave_room_for_a_pending_failover(monkeypatch):
-    monkeypatch.setattr(failure_recorder, "ROWS_MAX", 2)
+    monkeypatch.setattr(timer_rows, "ROWS_MAX", 2)
     kept_lbs = [make_balancer(f"n{i}.{ZONE}", IP_C, IP_D) for i in range(3)]
     sim = healthy_sim(*kept_lbs, make_balancer(WWW, A, B))
     assert sim.command("force-up", IP_C, insist=True).ok

@@ -10,7 +10,7 @@ as they were cast, before any wait for the anchors.
     withdrawal_timers   the same for each failed address, with one `withdrawal_deadline` each
     rules               which `BlockedFailover` follows from the timers
     leadership          whether a leader has lasted, and how long the waits for leaders took
-    failure_recorder    stores the timers, so that a restart continues them
+    failure_recorder    stores the timers as `timer_rows`, so that a restart continues them
 
 `dnslb.decide.status.alerts.failover` words each finding as a critical `failover-blocked` alert, and
 `dnslb.alerts.tracker` decides which instance sends it.

@@ -48,6 +48,9 @@ _NAMES_PER_S = 5000
 _FOLLOWER_NAMES_PER_S = 1000
 """The same without the lease, to leave the CPU to a leader on the same machine."""
 
+Deadlines = Mapping[str, Mapping[str, WithdrawalDeadline]]
+"""The watchdog's deadlines, by name and address."""
+
 
 @dataclass(slots=True)
 class WatchdogReport:
