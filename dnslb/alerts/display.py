@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import Problem
-from dnslb.alerts.root_causes import key_of
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.model.grouping import group_by
@@ -18,14 +18,14 @@ from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
 def shown_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
     """Return the root causes of ``problems``, the most severe and then the oldest first."""
     ordered = sorted(problems, key=lambda p: (SEVERITIES.index(p.severity), p.alert.since_wall))
-    return tuple(map(_shared_alert, group_by(ordered, lambda p: key_of(p.alert)).values()))
+    return tuple(map(_shared_alert, group_by(ordered, lambda p: p.alert.key).values()))
 
 
 def _shared_alert(problems: Sequence[Problem]) -> StatusAlert:
     """Return the alert that problems share, titled with only the names that are most affected."""
     alert = problems[0].alert
     worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]
-    outages = [problem for problem in worst if problem.root[0] != Kind.HELD_WITHDRAWAL]
+    outages = [problem for problem in worst if problem.root.kind != Kind.HELD_WITHDRAWAL]
     names = sorted({problem.name for problem in outages or worst})
     is_outage = alert.kind == Kind.OUTAGE
     if not is_outage or alert.facts is None or (alert.facts.shown_subject and not names):
@@ -66,7 +66,8 @@ def stored_unsent_alerts(
     incident: Incident, unsent: Iterable[UnsentAlert], known: Sequence[StatusAlert]
 ) -> Iterator[StatusAlert]:
     """Yield the root causes that an earlier sender could not deliver, except ``known`` ones."""
-    known_keys = {*map(key_of, known), *((alert.kind, shown_subject(alert)) for alert in known)}
+    known_keys = {alert.key for alert in known}
+    known_keys.update(AlertKey(alert.kind, shown_subject(alert)) for alert in known)
     for kind, subject, severity, shown, is_only_held in unsent:
         if known_keys.isdisjoint({(kind, subject), (kind, shown)}):
             facts = NO_FACTS._replace(shown_subject=shown, is_only_held=is_only_held)
@@ -79,15 +80,14 @@ def stored_unsent_alerts(
 
 def completed(incident: Incident) -> Incident:
     """Return a stored incident with what older releases did not store."""
-    if incident.affects_clients is not True and any(
-        p[0] == Kind.ALL_DOWN for p in incident.problems
-    ):
+    has_outage = any(alert.kind == Kind.ALL_DOWN for alert in incident.problems)
+    if has_outage and incident.affects_clients is not True:
         incident = replace(incident, affects_clients=incident.severity == "critical")
     if incident.kind:
         return incident
     if not incident.problems:
         return replace(incident, title=incident.title or "an earlier alert")
-    kind, subject, severity = min(incident.problems, key=lambda entry: SEVERITIES.index(entry[2]))
+    kind, subject, severity = min(incident.problems, key=lambda a: SEVERITIES.index(a.severity))
     # A held change is stored under its RRset, not its id.
     label = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
     title = incident.title or alert_label(kind, severity, label)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping
 
-from dnslb.alerts.root_causes import Key
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import entry_of
 from dnslb.model.current_time import Now
 from dnslb.model.state.facts import FiringTimes
@@ -30,11 +30,11 @@ class HoldDownTracker:
 
     def __init__(self) -> None:
         # For each problem, when it was seen firing and for how many seconds that counts.
-        self._samples_by_key: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
+        self._samples_by_key: dict[tuple[AlertKey, Severity], deque[tuple[float, float]]] = {}
         self._last_sample_mono = 0.0
         self._previous_sample_mono = 0.0
 
-    def record_sample(self, severity_by_key: Mapping[Key, Severity], mono: float) -> None:
+    def record_sample(self, severity_by_key: Mapping[AlertKey, Severity], mono: float) -> None:
         """Record which problems are firing now. Call this every `SAMPLE_S`.
 
         Several calls at one time may each record some of the problems.
@@ -47,25 +47,25 @@ class HoldDownTracker:
             samples = self._samples_by_key.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono
             samples.append((mono, min(mono - prev_mono, GAP_S_MAX) if is_continuous else SAMPLE_S))
-        for sample_key, samples in list(self._samples_by_key.items()):
-            while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[sample_key[1]]:
+        for (key, severity), samples in list(self._samples_by_key.items()):
+            while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[severity]:
                 samples.popleft()
             if not samples:
-                del self._samples_by_key[sample_key]
+                del self._samples_by_key[key, severity]
 
-    def remaining_s(self, key: Key, severity: Severity) -> int:
+    def remaining_s(self, key: AlertKey, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
-        if entry_of(key[0]).skips_hold_down:
+        if entry_of(key.kind).skips_hold_down:
             return 0
         firing_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
         return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - firing_s), 0)
 
-    def complete(self, key: Key, severity: Severity, mono: float) -> None:
+    def complete(self, key: AlertKey, severity: Severity, mono: float) -> None:
         """Count a problem's hold-down as over, because it fired before the samples began."""
         sample = (mono, _HOLD_DOWN_S_BY_SEVERITY[severity])
         self._samples_by_key[key, severity] = deque([sample])
 
-    def reset(self, key: Key, severity: Severity) -> None:
+    def reset(self, key: AlertKey, severity: Severity) -> None:
         self._samples_by_key.pop((key, severity), None)
 
     def to_stored(self, now: Now) -> dict[str, FiringTimes]:
@@ -83,4 +83,4 @@ class HoldDownTracker:
             kind, _, subject = row_key.partition(" ")
             samples = sorted((now.mono - abs(now.wall - wall), s) for wall, s in row.samples)
             if samples:
-                self._samples_by_key[(kind, subject), "critical"] = deque(samples)
+                self._samples_by_key[AlertKey(kind, subject), "critical"] = deque(samples)

@@ -33,12 +33,12 @@ from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
 from dnslb.alerts.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
-from dnslb.alerts.root_causes import Key, key_of
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.model.current_time import Now
-from dnslb.model.state.notified_incidents import Incident, UnsentAlert
+from dnslb.model.state.notified_incidents import Incident, IncidentAlert, ReturnedAlert, UnsentAlert
 from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
 
 STORED_ALERTS_MAX = 1000
@@ -86,11 +86,11 @@ class _Group:
     """An incident, with what is kept only in memory."""
 
     incident: Incident
-    members: dict[Key, Severity] = field(default_factory=dict)
+    members: dict[AlertKey, Severity] = field(default_factory=dict)
     """All its alerts, each with its highest severity."""
     evidence: dict[str, float] = field(default_factory=dict)
     """The evidence of its causes, and when one of its alerts last showed each."""
-    undelivered: dict[Key, tuple[Problem, float]] = field(default_factory=dict)
+    undelivered: dict[AlertKey, tuple[Problem, float]] = field(default_factory=dict)
     """While a message is due, its problems and the wall-clock time when each was last seen."""
     inherited_unsent: tuple[UnsentAlert, ...] = ()
     """While a message is due, the root causes that an earlier sender could not deliver."""
@@ -102,7 +102,7 @@ class _Group:
     """If it was restored, when this instance will have had time to detect all its alerts again."""
 
     @property
-    def decisive_keys(self) -> list[Key]:
+    def decisive_keys(self) -> list[AlertKey]:
         """The alerts that keep it open: for a page, only the critical ones."""
         severities = (self.incident.severity, "critical")
         return [key for key, severity in self.members.items() if severity in severities]
@@ -138,10 +138,10 @@ class IncidentLog:
         self.snapshot = tuple(stored_incidents)
         self._hold_down = hold_down or HoldDownTracker()
         self._get_shared_id = get_shared_id
-        self._problems: Mapping[Key, Problem] = {}
+        self._problems: Mapping[AlertKey, Problem] = {}
         self._has_seen_alerts = False
         self._groups: dict[str, _Group] = {}
-        self._group_by_key: dict[Key, _Group] = {}
+        self._group_by_key: dict[AlertKey, _Group] = {}
         self._timers = RecoveryTimers(now.mono)
         for incident in self.snapshot:
             self._restore(completed(incident), now.mono + STARTUP_GRACE_S - RESOLVE_S)
@@ -153,9 +153,9 @@ class IncidentLog:
 
     def update(
         self,
-        problems: Mapping[Key, Problem],
+        problems: Mapping[AlertKey, Problem],
         now: Now,
-        is_ignored: Callable[[Key], bool] = lambda key: False,
+        is_ignored: Callable[[AlertKey], bool] = lambda key: False,
         is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
     ) -> None:
         """Update the incidents from all current ``problems``. Call this every `SAMPLE_S`.
@@ -179,7 +179,7 @@ class IncidentLog:
         for group in self._groups.values():
             self._update_group(group, now)
 
-    def _has_subsided(self, key: Key, severity: Severity) -> bool:
+    def _has_subsided(self, key: AlertKey, severity: Severity) -> bool:
         """Return whether a critical alert of an incident now fires only with a lower severity."""
         group = self._group_by_key.get(key)
         return group is not None and group.members[key] == "critical" and severity != "critical"
@@ -187,7 +187,7 @@ class IncidentLog:
     def observe(self, alerts: Iterable[StatusAlert]) -> None:
         """Note the alerts of a new status, since one may return only between two updates."""
         for alert in alerts if self._group_by_key else ():
-            key = key_of(alert)
+            key = alert.key
             group = self._group_by_key.get(key)
             if group is None or not self._timers[key].is_gone:
                 continue
@@ -206,10 +206,12 @@ class IncidentLog:
         If this log has its id already, the receiver knows only one incident. That must stay open
         while a critical alert of either one fires.
         """
-        problems = tuple(p for p in incident.problems if p[:2] not in self._group_by_key)
+        problems = tuple(p for p in incident.problems if p.key not in self._group_by_key)
         incident = replace(incident, unsent=0, unsent_alerts=())
         if (group := self._groups.get(incident.id)) is not None:
-            firing = (p for p in problems if p[2] == "critical" and self._fires(p[:2], "critical"))
+            firing = (
+                p for p in problems if p.severity == "critical" and self._fires(p.key, "critical")
+            )
             problems = tuple(firing)
             problems += group.incident.problems if problems else ()
             incident = replace(
@@ -225,7 +227,7 @@ class IncidentLog:
         A broken receiver would otherwise prevent the handover for as long as the incident lasts.
         """
         receipts = source._groups[incident.id].receipts.firing
-        problems = tuple(p for p in incident.problems if p[:2] not in self._group_by_key)
+        problems = tuple(p for p in incident.problems if p.key not in self._group_by_key)
         if receipts and problems and not self.has_incident(incident.id):
             self._restore(replace(incident, problems=problems), now.mono)
             self._groups[incident.id].receipts = Receipts(dict(receipts))
@@ -254,19 +256,18 @@ class IncidentLog:
         group = self._groups[incident.id] = _Group(incident, evidence=evidence)
         group.inherited_unsent = incident.unsent_alerts
         group.detected_mono = counts_from_mono + RESOLVE_S
-        returns_by_key = {entry[:2]: entry[2] for entry in incident.returns}
-        for kind, subject, severity in incident.problems:
-            key = (kind, subject)
-            self._move(key, severity, group)
-            self._timers.restore(key, returns_by_key.get(key, 0), counts_from_mono)
+        returns_by_key = {alert.key: alert.return_count for alert in incident.returns}
+        for alert in incident.problems:
+            self._move(alert.key, alert.severity, group)
+            self._timers.restore(alert.key, returns_by_key.get(alert.key, 0), counts_from_mono)
 
-    def _move(self, key: Key, severity: Severity, group: _Group) -> None:
+    def _move(self, key: AlertKey, severity: Severity, group: _Group) -> None:
         if (old_group := self._group_by_key.get(key, group)) is not group:
             del old_group.members[key]
         group.members[key] = severity
         self._group_by_key[key] = group
 
-    def _add(self, key: Key, group: _Group, now: Now) -> None:
+    def _add(self, key: AlertKey, group: _Group, now: Now) -> None:
         problem = self._problems[key]
         self._move(key, problem.severity, group)
         group.evidence |= dict.fromkeys(sorted(problem.evidence), now.mono)
@@ -275,12 +276,12 @@ class IncidentLog:
 
     # ------------------------------------------------------------------------------ rule 1: joining
 
-    def _join_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, _Group | None]:
+    def _join_causes(self, keys: Iterable[AlertKey], now: Now) -> dict[AlertKey, _Group | None]:
         """Add problems to the incidents of their causes, and return those that must be notified.
 
         Each comes with the warning incident that it would make critical, if any.
         """
-        waiting: dict[Key, _Group | None] = {}
+        waiting: dict[AlertKey, _Group | None] = {}
         blocked = self._blocked_incidents_by_obstacle()
         for key in keys:
             problem = self._problems[key]
@@ -312,7 +313,7 @@ class IncidentLog:
                 return group
         return None
 
-    def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
+    def _group_with_evidence(self, key: AlertKey, problem: Problem) -> _Group | None:
         """Return the open incident that has every cause of a problem, or quoted it as obstacle."""
         for group in (group for group in self._groups.values() if group.members and group.evidence):
             if problem.is_new_error(group.evidence.keys(), group.incident.ended_wall):
@@ -333,7 +334,7 @@ class IncidentLog:
             return group
         return group if kind == obstacle.alert.kind != Kind.OUTAGE else None
 
-    def _blocked_incidents_by_obstacle(self) -> dict[Key, _Group]:
+    def _blocked_incidents_by_obstacle(self) -> dict[AlertKey, _Group]:
         """Return the incidents of nothing but blocked failovers, by the root causes of those."""
         return {
             self._problems[key].root: group
@@ -345,7 +346,7 @@ class IncidentLog:
 
     # ------------------------------------------------------------------------------ rule 2: opening
 
-    def _open_due_incidents(self, waiting: dict[Key, _Group | None], now: Now) -> None:
+    def _open_due_incidents(self, waiting: dict[AlertKey, _Group | None], now: Now) -> None:
         severities = {key: self._problems[key].severity for key in waiting}
         self._hold_down.record_sample(severities, now.mono)
         for key in sorted(waiting, key=lambda key: SEVERITIES.index(severities[key])):
@@ -356,7 +357,7 @@ class IncidentLog:
                 for opened_key in keys:
                     del waiting[opened_key]
 
-    def _open_together(self, key: Key, peer_key: Key) -> bool:
+    def _open_together(self, key: AlertKey, peer_key: AlertKey) -> bool:
         """Return whether the waiting problem ``peer_key`` is in the incident that ``key`` opens.
 
         Warnings often last for days, so only those of one kind that start together are combined.
@@ -365,12 +366,12 @@ class IncidentLog:
         peer = self._problems[peer_key]
         if problem.severity != peer.severity:
             return False
-        if problem.severity == "critical" or key_of(problem.alert) == key_of(peer.alert):
+        if problem.severity == "critical" or problem.alert.key == peer.alert.key:
             return True
-        is_alike = problem.root[0] == peer.root[0]
+        is_alike = problem.root.kind == peer.root.kind
         return is_alike and self._hold_down.remaining_s(peer_key, "warning") <= CRITICAL_DELAY_S
 
-    def _open(self, keys: Sequence[Key], escalated: _Group | None, now: Now) -> None:
+    def _open(self, keys: Sequence[AlertKey], escalated: _Group | None, now: Now) -> None:
         """Open an incident for ``keys``, or make the warning incident ``escalated`` critical."""
         problems = [self._problems[key] for key in keys]
         alert = shown_alerts(problems)[0]
@@ -405,7 +406,9 @@ class IncidentLog:
         for key in keys:
             self._add(key, group, now)
 
-    def _superseded_warning_incident(self, alert: StatusAlert, keys: set[Key]) -> _Group | None:
+    def _superseded_warning_incident(
+        self, alert: StatusAlert, keys: set[AlertKey]
+    ) -> _Group | None:
         """Return a warning incident of which ``keys``, shown as ``alert``, are a worse stage.
 
         They cover one of its alerts, or report more failed servers of its name. An incident that
@@ -416,7 +419,7 @@ class IncidentLog:
         critical = self._firing(keys)
         evidence = {item for problem in critical for item in problem.evidence}
         covered = {key for key, problem in self._problems.items() if problem.root in keys}
-        covered.update((kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
+        covered.update(AlertKey(kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
         for group in self._groups.values():
             if group.incident.severity == "warning" and not covered.isdisjoint(group.members):
                 others = self._firing(group.members.keys() - covered - _site_warnings(critical))
@@ -426,12 +429,12 @@ class IncidentLog:
 
     def _release_unrelated_warnings(self, group: _Group, critical: Sequence[Problem]) -> None:
         """Take the warnings that must not keep ``critical`` open out of its incident."""
-        shown_keys = {key_of(problem.alert) for problem in critical}
+        shown_keys = {problem.alert.key for problem in critical}
         group.forget_undelivered()
         group.evidence.clear()
         for key in group.members.keys() - _site_warnings(critical):
             problem = self._problems.get(key)
-            if problem is None or problem.is_hidden or key_of(problem.alert) not in shown_keys:
+            if problem is None or problem.is_hidden or problem.alert.key not in shown_keys:
                 del self._group_by_key.pop(key).members[key]
 
     # ------------------------------------------------------------- rules 3 and 4: ending, worsening
@@ -459,9 +462,11 @@ class IncidentLog:
         evidence = [item for item in group.evidence if not item.startswith(SERVER_EVIDENCE)]
         ended_wall = group.incident.ended_wall or self._ended_wall(group, now)
         group.update(
-            problems=tuple((*key, severity) for key, severity in stored.items()),
+            problems=tuple(IncidentAlert(*key, severity) for key, severity in stored.items()),
             evidence=tuple(evidence[:_STORED_EVIDENCE_MAX]),
-            returns=tuple((*key, n) for key in stored if (n := self._timers[key].returns)),
+            returns=tuple(
+                ReturnedAlert(*key, n) for key in stored if (n := self._timers[key].returns)
+            ),
             ended_wall=0.0 if self._is_firing(group) else ended_wall,
         )
         self._remember_undelivered(group, now)
@@ -478,10 +483,10 @@ class IncidentLog:
         ended_mono = max((timer.gone_from_mono for timer in timers), default=now.mono)
         return now.wall - (now.mono - ended_mono)
 
-    def _is_consequence(self, key: Key) -> bool:
+    def _is_consequence(self, key: AlertKey) -> bool:
         """Return whether an alert is in the incident of a cause other than failed servers."""
         group = self._group_by_key.get(key)
-        return group is not None and group.incident.kind not in (key[0], Kind.OUTAGE)
+        return group is not None and group.incident.kind not in (key.kind, Kind.OUTAGE)
 
     def _remember_undelivered(self, group: _Group, now: Now) -> None:
         """Keep the firing alerts of an unsent incident, which may end before it is delivered."""
@@ -490,22 +495,22 @@ class IncidentLog:
         for key, severity in group.members.items():
             if self._fires(key, severity) and group.has_cause_of(self._problems[key]):
                 group.undelivered[key] = (self._problems[key], now.wall)
-        by_key = {unsent[:2]: unsent for unsent in group.inherited_unsent}
+        by_key = {unsent.key: unsent for unsent in group.inherited_unsent}
         for alert in shown_alerts(problem for problem, _ in group.undelivered.values()):
-            by_key[key_of(alert)] = to_unsent(alert)
+            by_key[alert.key] = to_unsent(alert)
         # The rarest kinds come first, because a message lists only its first alerts.
         counts = Counter(kind for kind, _ in by_key)
         unsent = sorted(by_key.values(), key=lambda alert: counts[alert.kind])
         group.update(unsent_alerts=tuple(unsent[:_STORED_UNSENT_MAX]))
 
-    def _firing(self, keys: Iterable[Key]) -> list[Problem]:
+    def _firing(self, keys: Iterable[AlertKey]) -> list[Problem]:
         return [self._problems[key] for key in keys if key in self._problems]
 
-    def _fires(self, key: Key, severity: Severity) -> bool:
+    def _fires(self, key: AlertKey, severity: Severity) -> bool:
         """Return whether a problem is firing with at least this severity."""
         return key in self._problems and self._problems[key].severity in (severity, "critical")
 
-    def _fires_elsewhere(self, group: _Group, key: Key, severity: Severity) -> bool:
+    def _fires_elsewhere(self, group: _Group, key: AlertKey, severity: Severity) -> bool:
         """Return whether a problem that has left an incident is in another one, no less severe."""
         other = self._group_by_key.get(key, group)
         is_elsewhere = other is not group and other.members[key] in (severity, "critical")
@@ -543,11 +548,11 @@ class IncidentLog:
     def _alerts_to_send(self, group: _Group, incident: Incident) -> tuple[StatusAlert, ...]:
         """Return an incident's firing alerts, and those that ended before they were delivered."""
         firing = filter(group.has_cause_of, self._firing(group.members))
-        by_key = {key_of(alert): alert for alert in shown_alerts(firing)}
+        by_key = {alert.key: alert for alert in shown_alerts(firing)}
         for alert in self._ended_alerts(group):
-            newer_alert = by_key.get(key_of(alert))
+            newer_alert = by_key.get(alert.key)
             if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
-                by_key[key_of(alert)] = alert
+                by_key[alert.key] = alert
         alerts = list(by_key.values())
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
@@ -555,7 +560,7 @@ class IncidentLog:
         unsent = (
             alert
             for alert in group.inherited_unsent
-            if not self._fires_elsewhere(group, alert[:2], alert.severity)
+            if not self._fires_elsewhere(group, alert.key, alert.severity)
         )
         alerts += stored_unsent_alerts(incident, unsent, tuple(alerts))
         if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
@@ -622,6 +627,6 @@ def _is_harmful(problems: Iterable[Problem]) -> bool:
     return any(problem.harm or problem.is_blocking for problem in problems)
 
 
-def _site_warnings(problems: Iterable[Problem]) -> set[Key]:
+def _site_warnings(problems: Iterable[Problem]) -> set[AlertKey]:
     """Return the keys of the warnings about the sites whose failure is a cause of ``problems``."""
-    return {(Kind.SITE_DOWN, origin) for problem in problems for origin in problem.origins}
+    return {AlertKey(Kind.SITE_DOWN, origin) for problem in problems for origin in problem.origins}

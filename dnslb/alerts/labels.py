@@ -36,7 +36,7 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     if not views:
         return alert
     addrs = set.intersection(*({addr.address for addr in lb.down_addresses} for lb in views))
-    if (address := alert.subject.partition(" ")[0]) not in addrs:
+    if (address := alert.key.name) not in addrs:
         address = addrs.pop() if len(addrs) == 1 else ""
     lbs = [lb.name for lb in views if lb.state == "down" and alert.severity == "critical"]
     held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held_ids}

@@ -8,7 +8,8 @@ from collections.abc import Container, Iterator, Mapping, Set as AbstractSet
 from typing import NamedTuple
 
 from dnslb.alerts.labels import with_shown_subject
-from dnslb.alerts.root_causes import Key, cause_chain, key_of, link_to_outages, link_to_root_causes
+from dnslb.alerts.root_causes import cause_chain, link_to_outages, link_to_root_causes
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.views.status import (
     MORE,
@@ -41,7 +42,7 @@ class Problem(NamedTuple):
 
     alert: StatusAlert
     """The alert to show for it: its root cause, or the summary of that."""
-    root: Key
+    root: AlertKey
     """The problem that is its root cause; its own key if it has none."""
     causes: tuple[frozenset[str], ...] = ()
     """For each failure behind a root cause, the evidence by any of which it can be recognized."""
@@ -63,7 +64,7 @@ class Problem(NamedTuple):
     """For an effect of an outage, the sites that failed, and the addresses that have no site."""
     suspects: frozenset[str] = frozenset()
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
-    continues: tuple[Key, ...] = ()
+    continues: tuple[AlertKey, ...] = ()
     """The problems of its name whose page it joins, as when an outage recurs or becomes unknown."""
     error: str = ""
     """For a provider's failure, the evidence of its exact error."""
@@ -94,7 +95,7 @@ def digest(*parts: object) -> str:
     return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
 
 
-def problems_by_key(status: Status) -> dict[Key, Problem]:
+def problems_by_key(status: Status) -> dict[AlertKey, Problem]:
     """Return the status's problems, root causes first, by a key that survives a leader change.
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
@@ -141,7 +142,7 @@ def _possibly_down_addresses(view: LoadBalancerView) -> frozenset[str]:
     return frozenset(endpoint_view.endpoint.address for endpoint_view in endpoints)
 
 
-def _all_alerts(status: Status) -> dict[Key, StatusAlert]:
+def _all_alerts(status: Status) -> dict[AlertKey, StatusAlert]:
     """Return the linked alerts, with those that the status only counts in place of their counts."""
     alerts = [alert for alert in status.attention if alert.subject != MORE]
     since_by_kind = {a.kind: a.since_wall for a in status.attention if a.subject == MORE}
@@ -149,13 +150,13 @@ def _all_alerts(status: Status) -> dict[Key, StatusAlert]:
         now_wall = status.at.wall
         alerts += (a._replace(since_wall=since_by_kind.get(a.kind, now_wall)) for a in unlisted)
         alerts = link_to_root_causes(link_to_outages(alerts), status.zones)
-    return {key_of(alert): with_shown_subject(alert, status) for alert in alerts}
+    return {alert.key: with_shown_subject(alert, status) for alert in alerts}
 
 
 class _ProblemBuilder:
     """Builds the problems of one status."""
 
-    def __init__(self, status: Status, alerts: Mapping[Key, StatusAlert]) -> None:
+    def __init__(self, status: Status, alerts: Mapping[AlertKey, StatusAlert]) -> None:
         self._status = status
         self._alerts = alerts
         self._separate_zones = _separately_failed_zones(status, alerts)
@@ -169,9 +170,9 @@ class _ProblemBuilder:
             if any(down.address in unwanted_addrs for down in view.down_addresses):
                 self._stuck_names_by_zone.setdefault(view.zone or "", set()).add(view.name)
 
-    def build(self, urgent_alerts: list[StatusAlert]) -> dict[Key, Problem]:
-        roots: dict[Key, Problem] = {}
-        effects: list[tuple[StatusAlert, Key]] = []
+    def build(self, urgent_alerts: list[StatusAlert]) -> dict[AlertKey, Problem]:
+        roots: dict[AlertKey, Problem] = {}
+        effects: list[tuple[StatusAlert, AlertKey]] = []
         for alert in urgent_alerts:
             chain = cause_chain(alert, self._alerts)
             causes = [cause for cause in chain if cause.kind not in _SUMMARY_KINDS]
@@ -194,8 +195,8 @@ class _ProblemBuilder:
             problems[self._key(alert)] = self._with_impact(problem, alert)
         return problems
 
-    def _key(self, alert: StatusAlert) -> Key:
-        return alert.kind, str(self._rrset_by_change.get(alert.subject, alert.subject))
+    def _key(self, alert: StatusAlert) -> AlertKey:
+        return AlertKey(alert.kind, str(self._rrset_by_change.get(alert.subject, alert.subject)))
 
     def _view(self, alert: StatusAlert) -> LoadBalancerView | None:
         """Return the load balancer that an alert is about, if any."""
@@ -223,7 +224,7 @@ class _ProblemBuilder:
         """Return a root cause with what one of its consequences adds to it."""
         if effect.severity == "critical" and root.severity != "critical":
             root = root._replace(alert=root.alert._replace(severity="critical"))
-        if root.root[0] == Kind.FAILOVER_BLOCKED:
+        if root.root.kind == Kind.FAILOVER_BLOCKED:
             root = root._replace(obstacles=root.obstacles | {digest(*self._key(effect))})
         return root._replace(is_blocking=True) if self._is_blocking(effect) else root
 
@@ -242,7 +243,7 @@ class _ProblemBuilder:
                 failed_wall=max((down_since[a] for a in served), default=-math.inf),
             )
             if alert.kind == Kind.ALL_DOWN:
-                problem = problem._replace(continues=((Kind.UNSTABLE, view.name),))
+                problem = problem._replace(continues=(AlertKey(Kind.UNSTABLE, view.name),))
             if alert.kind == Kind.POSSIBLY_DOWN:
                 problem = problem._replace(addresses=_possibly_down_addresses(view))
             if alert.kind == Kind.FAILOVER_BLOCKED:
@@ -254,13 +255,13 @@ class _ProblemBuilder:
             problem = problem._replace(suspects=self._suspects)
         return problem._replace(harm=harm, is_blocking=self._is_blocking(alert))
 
-    def _continued_problems(self, view: LoadBalancerView) -> Iterator[Key]:
+    def _continued_problems(self, view: LoadBalancerView) -> Iterator[AlertKey]:
         """Yield the problems of a name that its unknown health may have replaced."""
         if view.state == "unknown" and not view.living:
-            yield Kind.ALL_DOWN, view.name
+            yield AlertKey(Kind.ALL_DOWN, view.name)
         zone = self._status.zones.get(view.zone or "")
         if zone is not None and view.name in zone.dormant_names:
-            yield Kind.ZONE_ERROR, zone.name
+            yield AlertKey(Kind.ZONE_ERROR, zone.name)
 
     def _is_blocking(self, alert: StatusAlert) -> bool:
         entry = entry_of(alert.kind)
@@ -321,7 +322,7 @@ def _as_repeated_outages(problem: Problem, view: LoadBalancerView) -> Problem:
     addresses = sorted({e.endpoint.address for e in view.endpoints if e.override is None})
     return problem._replace(
         causes=tuple(frozenset({SERVER_EVIDENCE + address}) for address in addresses),
-        continues=((Kind.ALL_DOWN, view.name),),
+        continues=(AlertKey(Kind.ALL_DOWN, view.name),),
         harm=problem.alert.sentence,
     )
 
@@ -343,7 +344,7 @@ def _site_evidence(site: str, outage: StatusAlert) -> str:
     return f"{SERVER_EVIDENCE}at {site} in the outage of {outage.since_wall}"
 
 
-def _separately_failed_zones(status: Status, alerts: Mapping[Key, StatusAlert]) -> set[str]:
+def _separately_failed_zones(status: Status, alerts: Mapping[AlertKey, StatusAlert]) -> set[str]:
     """Return the zones whose failure is not explained by that of their provider's other zones."""
     errors = (a for a in alerts.values() if a.kind == Kind.ZONE_ERROR)
     errors_by_provider: dict[str, list[StatusAlert]] = {}

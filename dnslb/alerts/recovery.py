@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from dnslb.alerts.hold_down import GAP_S_MAX
 from dnslb.alerts.problems import Problem, lacks_quorum
-from dnslb.alerts.root_causes import Key
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.recurrence import STABLE_AFTER_S
@@ -21,7 +21,7 @@ RETURN_WINDOW_S = 600.0
 STARTUP_GRACE_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
 
-IsUnknown = Callable[[Key, frozenset[str], bool], bool]
+IsUnknown = Callable[[AlertKey, frozenset[str], bool], bool]
 """`may_still_be_true` for the current status."""
 
 
@@ -62,25 +62,25 @@ class RecoveryTimers:
     """The timers of the alerts that belong to an incident, or did so recently."""
 
     def __init__(self, mono: float) -> None:
-        self._timers: dict[Key, RecoveryTimer] = {}
+        self._timers: dict[AlertKey, RecoveryTimer] = {}
         self._updated_mono = mono
 
-    def __getitem__(self, key: Key) -> RecoveryTimer:
+    def __getitem__(self, key: AlertKey) -> RecoveryTimer:
         return self._timers[key]
 
-    def watch(self, key: Key, problem: Problem) -> None:
+    def watch(self, key: AlertKey, problem: Problem) -> None:
         """Start the timer of a firing alert, unless it has one."""
         timer = RecoveryTimer(self._updated_mono, has_fired=True, addresses=problem.addresses)
         self._timers.setdefault(key, timer)
 
-    def restore(self, key: Key, returns: int, counts_from_mono: float) -> None:
+    def restore(self, key: AlertKey, returns: int, counts_from_mono: float) -> None:
         """Start the timer of an alert that was last seen elsewhere."""
         self._timers[key] = RecoveryTimer(counts_from_mono, min(returns, DOUBLINGS_MAX))
 
     def update(
         self,
-        problems: Mapping[Key, Problem],
-        is_unknown: Callable[[Key, frozenset[str]], bool],
+        problems: Mapping[AlertKey, Problem],
+        is_unknown: Callable[[AlertKey, frozenset[str]], bool],
         mono: float,
     ) -> None:
         """Advance the timers. They stand still while it is unknown whether an alert is true."""
@@ -99,7 +99,7 @@ class RecoveryTimers:
 
 
 def may_still_be_true(
-    status: Status, key: Key, addresses: frozenset[str], is_consequence: bool = False
+    status: Status, key: AlertKey, addresses: frozenset[str], is_consequence: bool = False
 ) -> bool:
     """Return whether an absent alert only lacks data, or has been replaced by a worse one.
 
@@ -112,7 +112,7 @@ def may_still_be_true(
     if kind == Kind.STEERING:
         return subject in status.steered and status.steered[subject].state == "unverified"
     if kind == Kind.DECLARATION_REFUSED:
-        return _is_refusal_unknown(status, subject)
+        return _is_refusal_unknown(status, key)
     if kind in (Kind.AGENT_SUSPECT, Kind.AGENT_SILENT):
         return any(agent.name == subject and not agent.fresh for agent in status.agents)
     if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
@@ -124,17 +124,17 @@ def may_still_be_true(
     if kind == Kind.ZONE_ERROR and (zone := status.zones.get(subject)) and zone.dormant_names:
         return True
     if entry.scope == "zone":
-        return _is_zone_unknown(status, subject.partition(" ")[0])
+        return _is_zone_unknown(status, key.name)
     if entry.scope not in ("name", "change"):
         return False
-    return _is_name_unknown(status, kind, subject.partition(" ")[0], addresses, is_consequence)
+    return _is_name_unknown(status, kind, key.name, addresses, is_consequence)
 
 
-def _is_refusal_unknown(status: Status, subject: str) -> bool:
-    """Return whether the source of a refused object, which ends the subject, may be unreadable."""
+def _is_refusal_unknown(status: Status, key: AlertKey) -> bool:
+    """Return whether the source of a refused object may be unreadable."""
     sources = {source for table in status.name_tables for source in table.sources}
     readable = sources.difference(status.unreadable_sources)
-    is_read = any(subject.endswith(f" in {source}") for source in readable)
+    is_read = any(key.is_in_source(source) for source in readable)
     return bool(status.unreadable_sources) and not is_read
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from dnslb.api.alert_entry import Entry
+from dnslb.api.alert_key import AlertKey, qualified, zones_at_provider
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.grouping import group_by
 from dnslb.model.views.status import (
@@ -21,9 +22,6 @@ from dnslb.model.views.status import (
     worst_severity,
 )
 
-Key = tuple[str, str]
-"""The identity of an alert: its kind and subject."""
-
 _CAUSES = frozenset(
     cause.id for kind in Kind if kind is not Kind.FAILOVER_BLOCKED for cause in kind.entry.causes
 )
@@ -32,16 +30,12 @@ _WRAPPED_ERRORS_MAX = 100
 """How many different errors are searched for within another error; equal ones always match."""
 
 
-def key_of(alert: StatusAlert) -> Key:
-    return alert.kind, alert.subject
-
-
 def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]:
     """Return the alerts of each kind, in their original order."""
     return group_by(alerts, lambda alert: alert.kind)
 
 
-def cause_chain(alert: StatusAlert, alerts: Mapping[Key, StatusAlert]) -> list[StatusAlert]:
+def cause_chain(alert: StatusAlert, alerts: Mapping[AlertKey, StatusAlert]) -> list[StatusAlert]:
     """Return a linked alert, its cause, that one's cause, and so on up to its root cause."""
     chain = [alert]
     while (key := (chain[-1].facts or NO_FACTS).linked_to) is not None and key in alerts:
@@ -49,7 +43,7 @@ def cause_chain(alert: StatusAlert, alerts: Mapping[Key, StatusAlert]) -> list[S
     return chain
 
 
-def _linked(alert: StatusAlert, cause: Key, shown_under: str) -> StatusAlert:
+def _linked(alert: StatusAlert, cause: AlertKey, shown_under: str) -> StatusAlert:
     facts = alert.facts and alert.facts._replace(linked_to=cause)
     return alert._replace(part_of=shown_under, facts=facts)
 
@@ -70,14 +64,14 @@ def link_to_outages(alerts: Sequence[StatusAlert]) -> list[StatusAlert]:
     for i, alert in enumerate(alerts if outages else ()):
         if alert.part_of is not None or (effect := _outage_effect(alert)) is None:
             continue
-        subject = _covering_outage(effect[1], outages)
+        subject = _covering_outage(effect.subject, outages)
         subjects_of_kind = outages_by_kind.setdefault(alert.kind, set())
         if alert.subject == MORE and len(subjects_of_kind) == 1:
             (subject,) = subjects_of_kind
         subjects_of_kind.add(subject)
         if subject is not None:
             shown_under = parents[subject] or subject
-            cause = (Kind.OUTAGE, shown_under) if effect == key_of(alert) else effect
+            cause = AlertKey(Kind.OUTAGE, shown_under) if effect == alert.key else effect
             linked_alerts[i] = _linked(alert, cause, shown_under)
             severities[subject] = worst_severity((severities[subject], alert.severity))
     return [
@@ -86,12 +80,12 @@ def link_to_outages(alerts: Sequence[StatusAlert]) -> list[StatusAlert]:
     ]
 
 
-def _outage_effect(alert: StatusAlert) -> Key | None:
+def _outage_effect(alert: StatusAlert) -> AlertKey | None:
     """Return the alert through which an outage can cause this one: itself, or its obstacle."""
     if alert.kind in _OUTAGE_EFFECTS or alert.kind == Kind.OUTAGE:
-        return key_of(alert)
+        return alert.key
     obstacles = (alert.facts or NO_FACTS).causes[:1]
-    return next((key for key in obstacles if key[0] in _OUTAGE_EFFECTS), None)
+    return next((key for key in obstacles if key.kind in _OUTAGE_EFFECTS), None)
 
 
 def _covering_outage(subject: str, outages: Iterable[StatusAlert]) -> str | None:
@@ -119,7 +113,7 @@ def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> 
         kinds = (entry.id for entry in entry_of(alert.kind).causes if entry.id in candidates)
         causes = (cause for kind in kinds for cause in candidates[kind].fitting(alert, zones))
         if (cause := next(causes, None)) is not None:
-            alerts[i] = _linked(alert, key_of(cause), cause.subject)
+            alerts[i] = _linked(alert, cause.key, cause.subject)
     return alerts
 
 
@@ -147,7 +141,7 @@ class _Candidates:
 
     def fitting(self, alert: StatusAlert, zones: Mapping[str, ZoneView]) -> Iterator[StatusAlert]:
         """Yield the candidates that explain ``alert``."""
-        zone = alert.subject.partition(" at ")[0].partition(" (")[0]
+        zone = alert.key.zone
         provider = zones[zone].provider if zone in zones else ""
         scope = self._entry.scope
         if self._entry.by_error:
@@ -160,7 +154,7 @@ class _Candidates:
                 if (alert.severity, cause.severity) != ("critical", "warning"):
                     yield cause
         elif scope == "provider":
-            subjects = (DNS_SUBJECT, "file-reload-command", provider_alert_subject(provider))
+            subjects = (DNS_SUBJECT, "file-reload-command", zones_at_provider(provider))
             yield from self._about(subjects, provider)
         elif scope == "host" == entry_of(alert.kind).scope:
             yield from self._about((alert.subject,), provider)
@@ -168,8 +162,10 @@ class _Candidates:
             yield from self._by_subject.values()
 
     def _about(self, subjects: Iterable[str], provider: str) -> Iterator[StatusAlert]:
-        # With several providers, a provider's own alerts end with its name in parentheses.
-        spellings = (text for subject in subjects for text in (subject, f"{subject} ({provider})"))
+        # With several providers, a provider's own alerts are qualified with its name.
+        spellings = (
+            text for subject in subjects for text in (subject, qualified(subject, provider))
+        )
         return (self._by_subject[text] for text in spellings if text in self._by_subject)
 
 
@@ -182,15 +178,15 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
     effects = [a for a in alerts if a.part_of is None and a.facts and a.facts.causes]
     if not effects:
         return alerts
-    by_key = {key_of(alert): alert for alert in alerts}
+    by_key = {alert.key: alert for alert in alerts}
     keys_by_spelling = _keys_by_spelling(alerts)
-    links: dict[Key, StatusAlert] = {}
-    for key in map(key_of, effects):
+    links: dict[AlertKey, StatusAlert] = {}
+    for key in (effect.key for effect in effects):
         spellings = (by_key[key].facts or NO_FACTS).causes
         cause_keys = [keys_by_spelling[name] for name in spellings if name in keys_by_spelling]
         for cause_key in cause_keys:
             root = cause_chain(by_key[cause_key], by_key)[-1]
-            if _is_critical_obstacle(root) and key_of(root) != key:
+            if _is_critical_obstacle(root) and root.key != key:
                 by_key[key] = links[key] = _linked(by_key[key], cause_key, root.subject)
                 break
         effect = by_key[key]
@@ -198,23 +194,18 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
             if by_key[cause_key].severity == "warning" and by_key[cause_key].part_of is None:
                 obstacle = _linked(by_key[cause_key], key, effect.part_of or effect.subject)
                 by_key[cause_key] = links[cause_key] = obstacle
-    return [links.get(key_of(alert), alert) for alert in alerts]
+    return [links.get(alert.key, alert) for alert in alerts]
 
 
 def _is_critical_obstacle(a: StatusAlert) -> bool:
     return a.severity == "critical" and a.kind != Kind.FAILOVER_BLOCKED and not a.part_of
 
 
-def _keys_by_spelling(alerts: Iterable[StatusAlert]) -> dict[Key, Key]:
+def _keys_by_spelling(alerts: Iterable[StatusAlert]) -> dict[AlertKey, AlertKey]:
     """Index the alerts' keys by every spelling that `AlertFacts.causes` may use for them."""
-    keys: dict[Key, Key] = {}
-    for key in map(key_of, alerts):
+    keys: dict[AlertKey, AlertKey] = {}
+    for key in (alert.key for alert in alerts):
         keys[key] = key
-        keys.setdefault((key[0], ""), key)
-        keys.setdefault((key[0], key[1].partition(" (")[0]), key)
+        keys.setdefault(AlertKey(key.kind, ""), key)
+        keys.setdefault(key.unqualified, key)
     return keys
-
-
-def provider_alert_subject(provider: str) -> str:
-    """Return the subject of the alert that covers all failing zones of a provider."""
-    return f"zones at {provider}" if provider else "zones"

@@ -26,7 +26,7 @@ from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.problems import Problem, digest
 from dnslb.alerts.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.alerts.recovery import IsUnknown
-from dnslb.alerts.root_causes import Key
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
@@ -87,9 +87,9 @@ class IncidentTracker:
         # The kinds of the problems in the last update.
         self._firing_kinds: set[str] = set()
         # The problems that this instance is reporting in place of a leader.
-        self._stand_in_problems: dict[Key, Problem] = {}
+        self._stand_in_problems: dict[AlertKey, Problem] = {}
         # The problems with failed addresses that other members may report in place of a leader.
-        self._inherited_problems: dict[Key, Problem] = {}
+        self._inherited_problems: dict[AlertKey, Problem] = {}
         # The incidents that are known to be stored, besides those in a log's snapshot.
         self._confirmed: tuple[Incident, ...] = ()
 
@@ -104,7 +104,7 @@ class IncidentTracker:
 
     def update(
         self,
-        problems: Mapping[Key, Problem],
+        problems: Mapping[AlertKey, Problem],
         now: Now,
         *,
         is_leader: bool,
@@ -172,19 +172,19 @@ class IncidentTracker:
         is_local = self._is_local(incident.kind, incident.severity)
         return not (is_local or self._has_shared_id(incident))
 
-    def _unverified_stranded_keys(self) -> set[Key]:
+    def _unverified_stranded_keys(self) -> set[AlertKey]:
         """Return the alerts of stranded incidents that a leader has, or may have, as firing.
 
         A follower does not see every alert of the leader.
         """
-        keys = {p[:2] for i in self.own.incidents if self._is_stranded(i) for p in i.problems}
+        keys = {p.key for i in self.own.incidents if self._is_stranded(i) for p in i.problems}
         if self.shared_log is None and not self._firing_kinds.isdisjoint(_CUT_OFF_KINDS):
             return keys
         firing = (i for i in self._foreign_incidents if not i.ended_wall)
-        return keys.intersection(p[:2] for incident in firing for p in incident.problems)
+        return keys.intersection(p.key for incident in firing for p in incident.problems)
 
     def _update_inherited_problems(
-        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool
+        self, problems: Mapping[AlertKey, Problem], now: Now, *, is_leader: bool
     ) -> None:
         """Track the problems that another member may be reporting in place of a leader."""
         if is_leader:
@@ -211,9 +211,9 @@ class IncidentTracker:
         is_taken = any(i.id == incident_id for i in (*self._cluster_incidents, *self.own.incidents))
         return incident_id if is_inherited and not is_taken else ""
 
-    def _own_keys(self, problems: Mapping[Key, Problem]) -> set[Key]:
+    def _own_keys(self, problems: Mapping[AlertKey, Problem]) -> set[AlertKey]:
         """Return the problems that belong in this instance's log, with their consequences."""
-        keys = {key for key, p in problems.items() if self._is_local(p.root[0], p.severity)}
+        keys = {key for key, p in problems.items() if self._is_local(p.root.kind, p.severity)}
         keys.update(self._stand_in_problems)
         # A consequence stays in the log that has it, also when its cause changes.
         keys.update(_critical_keys(self.own.incidents).intersection(problems))
@@ -234,18 +234,20 @@ class IncidentTracker:
         log.snapshot = ()  # An earlier term may have ended before it stored them.
         return log
 
-    def _skip_hold_down_of_old_failures(self, problems: Mapping[Key, Problem], now: Now) -> None:
+    def _skip_hold_down_of_old_failures(
+        self, problems: Mapping[AlertKey, Problem], now: Now
+    ) -> None:
         """Let a new process report at once what its predecessors ended too soon to report."""
         if now.mono - self._started_mono >= _NEW_PROCESS_S:
             return
-        open_keys = (p[:2] for i in self._cluster_incidents for p in i.problems)
+        open_keys = (p.key for i in self._cluster_incidents for p in i.problems)
         reported_names = {name for kind, name in open_keys if kind in _GUARANTEE_KINDS}
         for key, problem in problems.items():
             is_old = -math.inf < problem.failed_wall <= now.wall - _OLD_FAILURE_S
-            if is_old and key[0] in _GUARANTEE_KINDS and key[1] not in reported_names:
+            if is_old and key.kind in _GUARANTEE_KINDS and key.subject not in reported_names:
                 self.hold_down.complete(key, problem.severity, now.mono)
 
-    def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
+    def _unattended_problems(self, problems: Mapping[AlertKey, Problem]) -> dict[AlertKey, Problem]:
         """Return the problems with failed addresses in DNS that no other incident covers."""
         critical = {key: p for key, p in problems.items() if p.severity == "critical"}
         if any(kind in _LEASE_RISK_KINDS for kind, _ in critical):
@@ -254,9 +256,9 @@ class IncidentTracker:
         roots = {
             problem.root
             for key, problem in critical.items()
-            if key[0] in _GUARANTEE_KINDS
+            if key.kind in _GUARANTEE_KINDS
             if covered_keys.isdisjoint((key, problem.root, *problem.continues))
-            if not self._is_local(problem.root[0], problem.severity)
+            if not self._is_local(problem.root.kind, problem.severity)
             if not self._joins_cluster_incident(problems.get(problem.root, problem))
         }
         return {key: problem for key, problem in critical.items() if problem.root in roots}
@@ -268,12 +270,14 @@ class IncidentTracker:
         pages = (page for page in pages if not root.is_new_error(page.evidence, page.ended_wall))
         return any(root.is_explained_by(set(page.evidence)) for page in pages)
 
-    def _unfinished_stand_in_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
+    def _unfinished_stand_in_problems(
+        self, problems: Mapping[AlertKey, Problem]
+    ) -> dict[AlertKey, Problem]:
         """Return the problems that began without a leader, until the cluster's log has them.
 
         Other instances may have sent them already, so the leader must use the same incident id.
         """
-        own_keys = {p[:2] for i in self.own.incidents if self._has_shared_id(i) for p in i.problems}
+        own_keys = {p.key for i in self.own.incidents if self._has_shared_id(i) for p in i.problems}
         keys = own_keys.union(self._stand_in_problems) - _critical_keys(self._cluster_incidents)
         return {k: p for k, p in problems.items() if k in keys and p.severity == "critical"}
 
@@ -408,8 +412,8 @@ class IncidentTracker:
         return self._id_of_kind(kind) if is_shared else ""
 
 
-def _critical_keys(incidents: Iterable[Incident]) -> set[Key]:
-    return {p[:2] for incident in incidents for p in incident.problems if p[2] == "critical"}
+def _critical_keys(incidents: Iterable[Incident]) -> set[AlertKey]:
+    return {p.key for incident in incidents for p in incident.problems if p.severity == "critical"}
 
 
 def _covered_messages(sent: Notification, copies: Iterable[Incident]) -> Iterator[Notification]:

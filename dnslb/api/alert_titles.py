@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 
 TITLES: Mapping[str, str] = {kind.value: kind.entry.title for kind in Kind}
@@ -53,8 +54,10 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
         return "further alerts"
     if has_change_id(kind):
         return f"change {subject}"
-    # With several providers, the subject ends with the provider's name in parentheses.
-    base_subject, _, suffix = subject.removesuffix(")").partition(" (")
+    # With several providers, the subject is qualified with the provider's name.
+    key = AlertKey(kind, subject)
+    base_subject = key.unqualified.subject
+    suffix = key.qualifier
     if not suffix:
         base_subject = subject.removeprefix("-") if kind == Kind.CONFIG_RESTART else subject
     if base_subject in _PLACEHOLDER_SUBJECTS:
@@ -66,7 +69,7 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
 
 def outage_subject(subject: str, severity: str, names: Sequence[str]) -> str:
     """Return what an outage alert is about; ``names`` are the load balancers that it mentions."""
-    address = subject.partition(" ")[0].removesuffix(".")
+    address = AlertKey(Kind.OUTAGE, subject).name.removesuffix(".")
     if not names:
         return address
     # The alert may mention only the first few of many names, so their number is not known.

@@ -53,7 +53,7 @@ def alert_facts_message(alert: StatusAlert, lb_names: Container[str]) -> message
     if facts.held_ids:
         message["held"] = list(facts.held_ids)
     # The subject may be an RRset, written as "NAME TYPE".
-    candidates = (alert.subject.partition(" ")[0], facts.name)
+    candidates = (alert.key.name, facts.name)
     if name := next((candidate for candidate in candidates if candidate in lb_names), None):
         message["name"] = name
     # List only names that this instance knows, since the leader's configuration may have others.

@@ -14,10 +14,11 @@ from dnslb.alerts.incidents import STORED_ALERTS_MAX, IncidentLog, Notification
 from dnslb.alerts.problems import problems_by_key
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
 from dnslb.alerts.root_causes import link_to_outages, link_to_root_causes
+from dnslb.api.alert_key import AlertKey
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
-from dnslb.model.state.notified_incidents import Incident, UnsentAlert
+from dnslb.model.state.notified_incidents import Incident, IncidentAlert, UnsentAlert
 from dnslb.model.views.status import (
     DNS_SUBJECT,
     AlertFacts,
@@ -53,8 +54,10 @@ class IncidentPoller:
         self,
         *alert_keys: tuple[str, str],
         severity: Severity = "critical",
+        causes: Iterable[tuple[str, str]] = (),
         **facts: object,
     ) -> None:
+        facts["causes"] = tuple(AlertKey(*cause) for cause in causes)
         for kind, subject in alert_keys:
             message, alert_facts = f"{subject}: {kind}", AlertFacts(**facts)
             alert = StatusAlert(
@@ -236,8 +239,8 @@ def test_page_that_was_delivered_after_the_impact_is_sent_again_when_that_return
 )
 def test_alert_is_not_known_to_be_gone_while_its_source_is_missing(key, missing_data) -> None:
     status = replace(make_status(), loadbalancers={})
-    assert not may_still_be_true(status, key, frozenset())
-    assert may_still_be_true(replace(status, **missing_data), key, frozenset())
+    assert not may_still_be_true(status, AlertKey(*key), frozenset())
+    assert may_still_be_true(replace(status, **missing_data), AlertKey(*key), frozenset())
 
 
 def test_message_that_got_worse_during_its_retries_has_a_new_id(poller: IncidentPoller) -> None:
@@ -547,7 +550,7 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
 @pytest.mark.parametrize(("obstacle_key", "page_count"), [(ZONE, 0), (SERVER_SILENT_KEY, 1)])
 def test_obstacle_joins_the_incident_that_has_named_it(obstacle_key, page_count: int) -> None:
     """A member that stands in for the leader stores only the blocked failover."""
-    problems = ((*FAILOVER_BLOCKED_KEY, "critical"),)
+    problems = (IncidentAlert(*FAILOVER_BLOCKED_KEY, "critical"),)
     stored = Incident("1", "critical", 900.0, "zone error", problems, kind=ZONE[0], sent_wall=990.0)
     poller = IncidentPoller([stored])
     poller.fire(obstacle_key)
@@ -712,7 +715,7 @@ def test_delayed_page_does_not_leave_a_critical_alert_to_a_warning(poller) -> No
 
 def test_next_leader_does_not_call_an_undelivered_held_withdrawal_an_outage() -> None:
     unsent = UnsentAlert("outage", "192.0.2.1", "critical", "www", is_only_held=True)
-    problems = ((*ZONE, "critical"),)
+    problems = (IncidentAlert(*ZONE, "critical"),)
     poller = IncidentPoller(
         [
             Incident(
@@ -757,7 +760,7 @@ def test_adopting_an_incident_with_the_same_id_keeps_the_undelivered_alerts(poll
     new_poller.delivery_fails = True
     new_poller.fire(FAILOVER_BLOCKED_KEY)
     new_poller.wait(1)
-    problems = ((*FAILOVER_BLOCKED_KEY, "critical"),)
+    problems = (IncidentAlert(*FAILOVER_BLOCKED_KEY, "critical"),)
     delivered = Incident(incident.id, "critical", 900.0, "blocked", problems, sent_wall=990.0)
     new_poller.log.adopt_incident(delivered, new_poller.now)
     new_poller.delivery_fails = False
@@ -812,7 +815,7 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
 
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
-    problems = ((*SERVER_SILENT_KEY, "critical"), (*ZONE, "critical"))
+    problems = (IncidentAlert(*SERVER_SILENT_KEY, "critical"), IncidentAlert(*ZONE, "critical"))
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
     poller.fire(SERVER_SILENT_KEY, ZONE)
     assert poller.wait(2 * STARTUP_GRACE_S) == []

@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 
 from dnslb.alerts.problems import Problem, digest
-from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import StatusAlert
 
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
-ALL_DOWN = (Kind.ALL_DOWN, "www")
-ZONE_ERROR = (Kind.ZONE_ERROR, "example.org")
+ALL_DOWN = AlertKey(Kind.ALL_DOWN, "www")
+ZONE_ERROR = AlertKey(Kind.ZONE_ERROR, "example.org")
 
 
 @pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAILOVER_BLOCKED])
@@ -28,7 +28,11 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
     tracker = IncidentTracker((), "example", lambda: 1, START)
     now = START.advanced_by(uptime_s)
     alert = StatusAlert.new("critical", kind, "www", "www is down", "look")
-    problems = {(kind, "www"): Problem(alert, (kind, "www"), failed_wall=now.wall - failure_age_s)}
+    problems = {
+        AlertKey(kind, "www"): Problem(
+            alert, AlertKey(kind, "www"), failed_wall=now.wall - failure_age_s
+        )
+    }
     tracker.update(problems, now, is_leader=True, can_send=True)
     assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent
 
@@ -51,7 +55,7 @@ def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
     tracker = IncidentTracker((), "example", lambda: 1, START)
     tracker.set_stored_incidents(earlier.tracker.shared_log.incidents)
     now = START.advanced_by(1)
-    key = (Kind.FAILOVER_BLOCKED, "www")
+    key = AlertKey(Kind.FAILOVER_BLOCKED, "www")
     problem = Problem(StatusAlert.new("critical", *key, "bad", "look"), key, failed_wall=0.0)
     tracker.update({key: problem}, now, is_leader=True, can_send=True)
     assert list(tracker.due(now, None)) == []
@@ -62,9 +66,9 @@ def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, messa
     leader, _ = leader_with_unstored_page(ALL_DOWN)
     tracker = IncidentTracker((), "example", lambda: 1, START)
     tracker.set_stored_incidents(leader.tracker.shared_log.incidents)
-    key = (Kind.FAILOVER_BLOCKED, name)
+    key = AlertKey(Kind.FAILOVER_BLOCKED, name)
     alert = StatusAlert.new("critical", *key, "bad", "look")
-    problems = {key: Problem(alert, key, continues=((Kind.ALL_DOWN, name),))}
+    problems = {key: Problem(alert, key, continues=(AlertKey(Kind.ALL_DOWN, name),))}
     for second in range(15):
         now = START.advanced_by(second)
         tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
@@ -118,7 +122,7 @@ class Member:
         self.tracker.start(own_incidents, START)
         self.messages: list[tuple[str, str]] = []
 
-    def run(self, seconds: int, *keys: Key, is_leader: bool, is_attended: bool = True) -> None:
+    def run(self, seconds: int, *keys: AlertKey, is_leader: bool, is_attended: bool = True) -> None:
         problems = {k: Problem(StatusAlert.new("critical", *k, "bad", "look"), k) for k in keys}
         self.run_with(seconds, problems, is_leader=is_leader, is_attended=is_attended)
 
@@ -137,7 +141,7 @@ class Member:
                 self.tracker.record_delivery(log, message, self.now)
 
 
-def leader_with_unstored_page(key: Key) -> tuple[Member, str]:
+def leader_with_unstored_page(key: AlertKey) -> tuple[Member, str]:
     member = Member()
     member.run(11, key, is_leader=True)
     ((_, incident_id),) = member.messages
@@ -183,7 +187,7 @@ def test_unstored_page_stays_open_while_the_next_leader_reports_its_alert():
 def test_member_that_is_cut_off_does_not_resolve_what_the_cluster_may_have_stored():
     member, incident_id = leader_with_unstored_page(ZONE_ERROR)
     (incident,) = member.tracker.shared_log.incidents
-    member.run(200, (Kind.KUBERNETES, "dns/dnslb"), is_leader=False)
+    member.run(200, AlertKey(Kind.KUBERNETES, "dns/dnslb"), is_leader=False)
     assert member.tracker.orphaned_incidents() == []
     member.tracker.set_stored_incidents((incident,))
     member.run(200, is_leader=False)
@@ -210,7 +214,7 @@ def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
 
 @pytest.mark.parametrize("gap_s", [0, 30])
 def test_shared_id_is_not_resolved_while_a_later_outage_with_that_id_lasts(gap_s):
-    later_outage = (Kind.ALL_DOWN, "api")
+    later_outage = AlertKey(Kind.ALL_DOWN, "api")
     member = Member()
     member.run(12, ALL_DOWN, is_leader=True, is_attended=False)
     member.run(gap_s, is_leader=True)
@@ -236,7 +240,7 @@ def test_new_leader_uses_the_id_of_a_member_that_saw_no_lasting_leader():
 
 
 def test_new_leader_gives_another_outage_its_own_id():
-    other_outage = (Kind.ALL_DOWN, "api")
+    other_outage = AlertKey(Kind.ALL_DOWN, "api")
     member = Member()
     member.run(1, ALL_DOWN, is_leader=False)
     member.run(11, ALL_DOWN, is_leader=True)
@@ -245,7 +249,7 @@ def test_new_leader_gives_another_outage_its_own_id():
     assert len(set(member.messages)) == 2
 
 
-def states_sent(*stages: dict[Key, Problem]) -> list[tuple[str, str]]:
+def states_sent(*stages: dict[AlertKey, Problem]) -> list[tuple[str, str]]:
     """Return the state and kind of a leader's messages, if each stage lasts 15 s."""
     tracker = IncidentTracker((), "example", lambda: 1, START)
     messages = []
@@ -259,7 +263,7 @@ def states_sent(*stages: dict[Key, Problem]) -> list[tuple[str, str]]:
 
 
 def test_quoted_obstacle_that_becomes_critical_does_not_page_again():
-    key = (Kind.FAILOVER_BLOCKED, "www")
+    key = AlertKey(Kind.FAILOVER_BLOCKED, "www")
     alert = StatusAlert.new("critical", *key, "bad", "look")
     blocked = Problem(alert, key, obstacles=frozenset({digest(*ZONE_ERROR)}))
     error = Problem(StatusAlert.new("critical", *ZONE_ERROR, "bad", "look"), ZONE_ERROR)
@@ -267,7 +271,7 @@ def test_quoted_obstacle_that_becomes_critical_does_not_page_again():
     assert states_sent({key: blocked}, later_problems) == [("firing", Kind.FAILOVER_BLOCKED)]
 
 
-@pytest.mark.parametrize("later_key", [ZONE_ERROR, (Kind.FAILOVER_BLOCKED, "api")])
+@pytest.mark.parametrize("later_key", [ZONE_ERROR, AlertKey(Kind.FAILOVER_BLOCKED, "api")])
 @pytest.mark.parametrize(
     ("error", "since_s", "page_count"), [("denied", 85, 1), ("policy", 60, 1), ("policy", 85, 2)]
 )
@@ -279,7 +283,7 @@ def test_other_error_of_a_provider_pages_if_it_began_after_the_first_had_ended(
         alert = alert._replace(since_wall=START.wall + since_s)
         return Problem(alert, key, causes=(frozenset({error, "provider"}),), error=error)
 
-    key = (Kind.FAILOVER_BLOCKED, "www")
+    key = AlertKey(Kind.FAILOVER_BLOCKED, "www")
     quoted = frozenset({digest(*ZONE_ERROR)})
     blocked = provider_problem(key, "denied", 60)._replace(obstacles=quoted)
     later = provider_problem(later_key, error, since_s)
@@ -290,7 +294,7 @@ def test_other_error_of_a_provider_pages_if_it_began_after_the_first_had_ended(
 
 def test_repeated_page_names_the_new_obstacle_before_the_blocked_failovers():
     """A message has room for only the first 20 alerts."""
-    keys = [(Kind.FAILOVER_BLOCKED, name) for name in ("api", "www")]
+    keys = [AlertKey(Kind.FAILOVER_BLOCKED, name) for name in ("api", "www")]
     problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key) for key in keys}
     member = Member()
     member.run_with(15, problems, is_leader=True, is_attended=True)
@@ -304,7 +308,7 @@ def test_repeated_page_names_the_new_obstacle_before_the_blocked_failovers():
 @pytest.mark.parametrize(("error", "page_count"), [("refused", 0), ("timed out", 1)])
 def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, page_count):
     def zone_error(zone, text):
-        key = (Kind.ZONE_ERROR, zone)
+        key = AlertKey(Kind.ZONE_ERROR, zone)
         alert = StatusAlert.new("critical", *key, "bad", "look")
         return key, Problem(alert, key, causes=(frozenset({text}),))
 
@@ -313,7 +317,7 @@ def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, 
     member.run_with(11, problems, is_leader=True, is_attended=False)
     assert len(member.messages) == 1
     key, problem = zone_error("example.com", error)
-    problems |= {key: problem, (Kind.FAILOVER_BLOCKED, "www"): Problem(problem.alert, key)}
+    problems |= {key: problem, AlertKey(Kind.FAILOVER_BLOCKED, "www"): Problem(problem.alert, key)}
     member.run_with(15, problems, is_leader=True, is_attended=False)
     assert len({incident_id for _, incident_id in member.messages[1:]}) == page_count
 
@@ -327,7 +331,7 @@ def test_new_leader_sends_an_undelivered_page_of_both_logs_once(
     stored_name, ended_names, message_count, is_own_first
 ):
     def stand_in(name):
-        key = (Kind.FAILOVER_BLOCKED, name)
+        key = AlertKey(Kind.FAILOVER_BLOCKED, name)
         problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key)}
         tracker = IncidentTracker((), "example", lambda: 1, START)
         tracker.start((), START)

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.alerts.recovery import may_still_be_true
+from dnslb.api.alert_key import AlertKey
 from dnslb.discovery.kubernetes.advice import SourceProblem, request_problem
 from dnslb.discovery.kubernetes.source_url import parse_url
 from dnslb.discovery.names.waiting_claims import CLAIMS_BYTES_MAX, claim_changes
@@ -146,4 +147,4 @@ async def test_only_its_own_unreadable_source_keeps_a_refusal_open(unreadable, i
     await platform.run(2)
     (key,) = platform.reader.problems
     status = replace(platform.sim.status, unreadable_sources=(unreadable,))
-    assert may_still_be_true(status, key, frozenset()) == is_unknown
+    assert may_still_be_true(status, AlertKey(*key), frozenset()) == is_unknown

@@ -12,7 +12,7 @@ from unittest import mock
 
 from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.recovery import RecoveryTimer, RecoveryTimers
-from dnslb.alerts.root_causes import Key
+from dnslb.api.alert_key import AlertKey
 from dnslb.model.current_time import Now
 from dnslb.net.backoff import Backoff
 from tests.generated import simulation
@@ -181,7 +181,7 @@ def _update_ignoring_unknown_health(
     _UPDATE(log, unlinked, now, is_ignored)
 
 
-def _restore_without_returns(timers: RecoveryTimers, key: Key, _: int, mono: float) -> None:
+def _restore_without_returns(timers: RecoveryTimers, key: AlertKey, _: int, mono: float) -> None:
     timers._timers[key] = RecoveryTimer(mono)
 
 

@@ -548,7 +548,7 @@ def _print_problems(status: Status, refusals: list[ProviderFinding], config: Con
     # These were already printed as warnings about the configuration.
     printed_keys = {(warning.kind, name) for name, warning in find_pitfalls(config.loadbalancers)}
     for alert in _problem_alerts(status):
-        if alert.part_of is not None or (alert.kind, alert.subject) in printed_keys:
+        if alert.part_of is not None or alert.key in printed_keys:
             continue
         print(f"{alert.severity}: {alert.sentence}")
         if "dnslbctl" not in alert.next:  # Skip dnslbctl advice, since no daemon may be running.

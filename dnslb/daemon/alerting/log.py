@@ -12,6 +12,7 @@ from collections.abc import Callable, Container, Mapping
 import trio
 
 from dnslb.alerts.labels import label_of, with_shown_subject
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
@@ -25,7 +26,6 @@ from dnslb.daemon.alerting.log_resolution import (
 from dnslb.daemon.alerting.log_throttle import (
     LINES_PER_S,
     AlertChange,
-    AlertKey,
     AlertLogThrottle,
     Backlog,
 )
@@ -106,7 +106,7 @@ class AlertLog:
             if isinstance(log_entry, Backlog):
                 _log_backlog(log_entry)
                 continue
-            key = (log_entry.alert.kind, log_entry.alert.subject)
+            key = log_entry.alert.key
             if log_entry.transition == "resolved":
                 fields = self._fields_by_alert.pop(key)
                 older_keys = self._companion_keys.pop(key)
@@ -116,7 +116,7 @@ class AlertLog:
                 subject = self._fields_by_alert.get(key, {}).get("subject", log_entry.alert.subject)
                 self._fields_by_alert[key] = {"subject": subject} | subjects.fields(log_entry.alert)
                 _log_active(log_entry, self._fields_by_alert[key])
-        alert_keys = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
+        alert_keys = {other_alert.key for other_alert in status.attention}
         self._companion_keys |= dict.fromkeys(alert_keys & self._fields_by_alert.keys(), alert_keys)
 
     def _rename(self, old_key: AlertKey, new_key: AlertKey) -> None:
@@ -125,7 +125,7 @@ class AlertLog:
             self._throttle.rename(old_key, new_key)
             self._fields_by_alert[new_key] = self._fields_by_alert.pop(old_key)
             logged_alert = self._logged_alerts_by_key.pop(old_key)
-            self._logged_alerts_by_key[new_key] = logged_alert._replace(subject=new_key[1])
+            self._logged_alerts_by_key[new_key] = logged_alert._replace(subject=new_key.subject)
             self._companion_keys[new_key] = self._companion_keys.pop(old_key)
 
     def _log_ended(
@@ -169,7 +169,7 @@ class AlertLog:
             evidence_gap = missing_evidence(alert, subject_fields, status)
             return evidence_gap and f"cannot be checked while {evidence_gap}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
-        self._throttle.forget((alert.kind, alert.subject))
+        self._throttle.forget(alert.key)
         return reason
 
 
@@ -228,5 +228,5 @@ def _event_fields(alert: StatusAlert, subject_fields: Mapping[str, str]) -> dict
         addresses = subject_fields.get("address", "").replace(",", ", ")
         return {"event": event, "id": alert.subject, "addresses": addresses}
     if alert.kind == Kind.NOT_PUBLISHED:
-        return {"event": event, "server": alert.subject.partition(" at ")[2]}
+        return {"event": event, "server": alert.key.server}
     return {"event": event}

@@ -35,7 +35,7 @@ class AlertSubjectResolver:
 
     def _lb_and_addresses(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
         status = self._status
-        first_word = alert.subject.partition(" ")[0]
+        first_word = alert.key.name
         scope = entry_of(alert.kind).scope
         if scope == "change" and alert.subject in self._held_changes_by_id:
             change = self._held_changes_by_id[alert.subject]

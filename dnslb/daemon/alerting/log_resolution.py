@@ -11,10 +11,10 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.alerts.recovery import is_site_unknown
-from dnslb.alerts.root_causes import cause_chain, key_of, link_to_root_causes
+from dnslb.alerts.root_causes import cause_chain, link_to_root_causes
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
-from dnslb.daemon.alerting.log_throttle import AlertKey
 from dnslb.model.views.status import (
     MORE,
     NO_FACTS,
@@ -43,12 +43,12 @@ class OutageRenameDetector:
         """Return the old and the new key of each outage that was renamed since the last call."""
         outages = [alert for alert in status.attention if alert.kind == OUTAGE]
         old_keys_by_failures = self._keys_by_failures
-        keys = set(map(key_of, outages))
+        keys = {outage.key for outage in outages}
         ended_keys = self._outage_keys - keys
         new_keys = keys - self._outage_keys
         self._outage_keys = keys
         # Of several outages with the same names, the most urgent one counts. It is listed first.
-        self._keys_by_failures = {_failures(a, status): key_of(a) for a in reversed(outages)}
+        self._keys_by_failures = {_failures(a, status): a.key for a in reversed(outages)}
         return [
             (old_keys_by_failures[failures], key)
             for failures, key in self._keys_by_failures.items()
@@ -71,7 +71,7 @@ def find_successor(
     the alert's root cause, or about the same thing and at least as severe. ``lb`` is the load
     balancer that the ended alert was about, if any.
     """
-    alerts = [a for a in status.attention if (a.kind, a.subject) not in older_keys]
+    alerts = [a for a in status.attention if a.key not in older_keys]
     subjects = AlertSubjectResolver(status)
     severity_rank = SEVERITIES.index
     for other in alerts:
@@ -85,7 +85,7 @@ def find_successor(
     facts = (alert.facts or NO_FACTS)._replace(linked_to=None)
     unlinked = alert._replace(part_of=None, facts=facts)
     linked = link_to_root_causes([*alerts, unlinked], status.zones)[-1]
-    root = cause_chain(linked, {key_of(other): other for other in alerts})[-1]
+    root = cause_chain(linked, {other.key: other for other in alerts})[-1]
     return None if root is linked or root.part_of else root
 
 

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.model.views.status import MORE, SEVERITIES, Severity, StatusAlert
 
 BURST_LINES = 20
@@ -42,7 +43,6 @@ The last value applies to all further changes.
 """
 
 Transition = Literal["firing", "flapping", "updated", "resolved"]
-AlertKey = tuple[str, str]
 """The identity of an alert: its kind and subject."""
 _RateLimitKey = tuple[str, Severity, Transition]
 
@@ -103,7 +103,7 @@ class AlertLogThrottle:
 
     def advance(self, alerts: Iterable[StatusAlert], mono: float) -> list[AlertChange | Backlog]:
         """Return the lines to log now. Call it when the alerts change, and once a second."""
-        alerts_by_key = {(alert.kind, alert.subject): alert for alert in alerts}
+        alerts_by_key = {alert.key: alert for alert in alerts}
         self._info_since_mono = {
             key: self._info_since_mono.get(key, mono)
             for key, alert in alerts_by_key.items()
@@ -129,7 +129,7 @@ class AlertLogThrottle:
     def rename(self, old_key: AlertKey, new_key: AlertKey) -> None:
         """Continue a logged alert under another key."""
         log_state = self._log_states.pop(old_key)
-        log_state.alert = log_state.alert and log_state.alert._replace(subject=new_key[1])
+        log_state.alert = log_state.alert and log_state.alert._replace(subject=new_key.subject)
         self._log_states[new_key] = log_state
 
     def _due_change(

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_key import qualified
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
@@ -212,7 +213,7 @@ class OwnCertificateAlerter:
         return is_loadable
 
     def _subject(self, setting: str) -> str:
-        return f"{self._startup_config.instance_id} ({setting})"
+        return qualified(self._startup_config.instance_id, setting)
 
 
 def alert_not_in_use(alerts: Alerts, subject: str, error: ConfigError) -> None:

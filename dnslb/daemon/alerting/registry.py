@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.alerts.root_causes import link_to_root_causes
+from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
 from dnslb.model.caches import CacheKey
 from dnslb.model.views.status import (
@@ -42,7 +43,7 @@ class ActiveAlerts:
     def __init__(self, wall_clock: Callable[[], float], on_change: Callable[[], None]) -> None:
         self._wall_clock = wall_clock
         self._on_change = on_change
-        self._alerts: dict[tuple[str, str], StatusAlert] = {}
+        self._alerts: dict[AlertKey, StatusAlert] = {}
         self._merge_inputs = CacheKey()
         self._merged_alerts: tuple[StatusAlert, ...] = ()
 
@@ -55,18 +56,18 @@ class ActiveAlerts:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        old_alert = self._alerts.get((kind, subject))
+        old_alert = self._alerts.get(AlertKey(kind, subject))
         since_wall = self._wall_clock() if old_alert is None else old_alert.since_wall
         alert = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
         if alert != old_alert:
-            self._alerts = {**self._alerts, (kind, subject): alert}
+            self._alerts = {**self._alerts, alert.key: alert}
             self._on_change()
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         remaining_by_key = {
             key: alert
             for key, alert in self._alerts.items()
-            if key[0] != kind or subject not in (None, key[1])
+            if key.kind != kind or subject not in (None, key.subject)
         }
         if len(remaining_by_key) != len(self._alerts):
             self._alerts = remaining_by_key
@@ -86,7 +87,7 @@ class ActiveAlerts:
         return [
             alert
             for alert in alerts
-            if entry_of(alert.kind).is_shared or (alert.kind, alert.subject) not in self._alerts
+            if entry_of(alert.kind).is_shared or alert.key not in self._alerts
         ]
 
     def _merge_alerts(self, status: Status) -> tuple[StatusAlert, ...]:
@@ -95,11 +96,11 @@ class ActiveAlerts:
         ]
         same_outage_until_wall = max(outage_start_times, default=-math.inf) + _SAME_OUTAGE_WINDOW_S
         kept_keys = {
-            (alert.kind, alert.subject)
+            alert.key
             for alert in status.attention
             if alert.kind != OUTAGE or alert.since_wall > same_outage_until_wall
         }
-        alerts = [alert for alert in status.attention if (alert.kind, alert.subject) in kept_keys]
+        alerts = [alert for alert in status.attention if alert.key in kept_keys]
         alerts += (alert for key, alert in self._alerts.items() if key not in kept_keys)
         alerts.sort(key=alert_sort_key)
         return tuple(link_to_root_causes(alerts, status.zones))
@@ -130,14 +131,14 @@ class ProviderAlerts:
         self._alerts.put(severity, kind, self._with_provider(subject), sentence, next_step, facts)
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
-        keys = [key for key in self._firing_keys if key[0] == kind and subject in (None, key[1])]
-        for key in keys:
-            self._firing_keys.remove(key)
-            self._alerts.clear(kind, self._with_provider(key[1]))
+        for firing_kind, firing_subject in list(self._firing_keys):
+            if firing_kind == kind and subject in (None, firing_subject):
+                self._firing_keys.remove((kind, firing_subject))
+                self._alerts.clear(kind, self._with_provider(firing_subject))
 
     def clear_all(self) -> None:
         for kind in {kind for kind, _ in self._firing_keys}:
             self.clear(kind)
 
     def _with_provider(self, subject: str) -> str:
-        return f"{subject} ({self._provider})"
+        return qualified(subject, self._provider)

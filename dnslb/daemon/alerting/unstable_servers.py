@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from dnslb.alerts.check_error_rates import ErrorRate, high_error_rates
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import endpoint_name, join_limited
 from dnslb.decide.selection.overrides import find_override
@@ -119,7 +120,7 @@ class UnstableServerAlerter:
         facts = AlertFacts(
             name=names[0],
             affected_names=tuple(names),
-            causes=tuple((Kind.UNSTABLE, name) for name in paged_names),
+            causes=tuple(AlertKey(Kind.UNSTABLE, name) for name in paged_names),
         )
         self._alerts.put("warning", Kind.UNSTABLE, address, text, next_step, facts)
 

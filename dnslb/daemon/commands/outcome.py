@@ -356,7 +356,7 @@ def deletion_blocker(status: Status, name: str) -> str | None:
 
 def _unmanaged_reason(status: Status, name: str) -> str | None:
     alerts = (alert for alert in status.attention if alert.kind in SINGLE_NAME_KINDS)
-    sentences = (alert.sentence for alert in alerts if alert.subject.partition(" ")[0] == name)
+    sentences = (alert.sentence for alert in alerts if alert.key.name == name)
     return next(sentences, None)
 
 
@@ -419,7 +419,7 @@ def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
         alert
         for alert in status.attention
         if alert.severity == "critical"
-        and most_specific_zone(alert.subject.partition(" ")[0], status.zones) not in other_zones
+        and most_specific_zone(alert.key.name, status.zones) not in other_zones
     ]
 
 

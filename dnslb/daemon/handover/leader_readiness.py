@@ -123,7 +123,7 @@ class LeaderReadinessMonitor:
         """Return whether another alert may explain a failed test, such as a general outage."""
         handover_key = (Kind.PROVIDER_UNREACHABLE, self._context.instance_id)
         return any(
-            (alert.kind, alert.subject) == handover_key
+            alert.key == handover_key
             or (alert.severity == "critical" and entry_of(alert.kind).stops_failover)
             for alert in self._get_alerts()
             # A follower raises this one about its own password, and nobody sends it.

@@ -20,8 +20,8 @@ from dnslb.alerts.incident_events import IncidentEventLogger
 from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.problems import Problem, problem_inputs, problems_by_key
 from dnslb.alerts.recovery import may_still_be_true
-from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
+from dnslb.api.alert_key import AlertKey
 from dnslb.config.config import Config
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
@@ -121,7 +121,7 @@ class AlertNotifier:
         self._queue_ids = itertools.count()
         self._failover_detector: FailoverDetector | None = None
         # The alerts of the latest status, and their problems.
-        self._problems: tuple[object, dict[Key, Problem]] = (None, {})
+        self._problems: tuple[object, dict[AlertKey, Problem]] = (None, {})
         self._stored_hold_downs = Facts()
         self._wakeup_event = trio.Event()
         self._cancel_scope = trio.CancelScope()
@@ -322,7 +322,7 @@ async def _restart_on_error(
             await trio.sleep(RETRY_AFTER_BUG_S)
 
 
-async def _find_problems(status: Status) -> dict[Key, Problem]:
+async def _find_problems(status: Status) -> dict[AlertKey, Problem]:
     if not status.unlisted_alerts:
         return problems_by_key(status)
     # Thousands of alerts would block the event loop for long enough to cost the lease.

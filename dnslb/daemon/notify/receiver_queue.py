@@ -126,7 +126,7 @@ class ReceiverQueue:
             return False
         if incident.kind != FAILURE_ALERT_KIND:
             return True
-        subjects = {subject for _, subject, _ in incident.problems}
+        subjects = {alert.subject for alert in incident.problems}
         subjects.add(incident.subject or FAILURE_ALERT_KIND)
         return self._alert_subject not in subjects and incident.id not in self._own_failure_ids
 

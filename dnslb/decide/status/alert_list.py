@@ -12,6 +12,7 @@ from itertools import chain
 from types import MappingProxyType
 
 from dnslb.alerts.root_causes import group_by_kind, link_to_outages
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import PlanProblem
@@ -70,7 +71,7 @@ class AlertCollector:
         self._held_alerts: list[StatusAlert] = []
         self._outages_cache_key = CacheKey()
         self._alerts_with_outages: list[StatusAlert] = []
-        self._firing_since_wall: dict[tuple[str, str], float] = {}
+        self._firing_since_wall: dict[AlertKey, float] = {}
         self._undated_alerts: list[StatusAlert] = []
         self._listed_alerts: tuple[StatusAlert, ...] = ()
         self.unlisted_alerts: tuple[StatusAlert, ...] = ()
@@ -218,7 +219,7 @@ class AlertCollector:
         old_start_times, self._firing_since_wall = self._firing_since_wall, {}
         dated_alerts = []
         for alert in alerts:
-            key = (alert.kind, alert.subject)
+            key = alert.key
             since_wall = self._firing_since_wall.setdefault(key, old_start_times.get(key, now.wall))
             dated_alerts.append(alert._replace(since_wall=since_wall))
         self._listed_alerts = tuple(sorted(dated_alerts, key=alert_sort_key))
@@ -272,7 +273,7 @@ class _AlertIndex:
 
 def _limit_per_kind(
     alerts: Iterable[StatusAlert],
-    shown_keys: Container[tuple[str, str]],
+    shown_keys: Container[AlertKey],
     unlisted: list[StatusAlert],
 ) -> list[StatusAlert]:
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
@@ -283,7 +284,7 @@ def _limit_per_kind(
     """
 
     def is_unlisted(alert: StatusAlert) -> bool:
-        return (alert.kind, alert.subject) not in shown_keys
+        return alert.key not in shown_keys
 
     limited_alerts: list[StatusAlert] = []
     for group in group_by_kind(alerts).values():

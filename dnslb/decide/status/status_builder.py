@@ -299,7 +299,7 @@ class StatusBuilder:
         if is_starting:
             expected_alert_keys.add(("no-quorum-of-agents", "agents"))
         alerts = agent_alerts(agents, settings, True, self._restart_deadlines)
-        alerts = [a for a in alerts if (a.kind, a.subject) not in expected_alert_keys]
+        alerts = [a for a in alerts if a.key not in expected_alert_keys]
         return alerts, is_starting
 
     def try_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:

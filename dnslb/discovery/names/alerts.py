@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from dnslb.api.alert_key import object_in_source
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
 from dnslb.discovery.declaring_object import namespace_of
@@ -74,7 +75,9 @@ def refusal_problems(refusals: Iterable[Refusal], capacity_note: str = "") -> Pr
     problems_by_key: Problems = {}
     for key in sorted(rank_by_object, key=rank_by_object.__getitem__)[:REFUSAL_ALERTS_MAX]:
         problem = _describe_refusals(by_object[key], capacity_note)
-        problems_by_key[Kind.DECLARATION_REFUSED, f"{_sanitize(key[0])} in {key[1]}"] = problem
+        identity, place = key
+        subject = object_in_source(_sanitize(identity), place)
+        problems_by_key[Kind.DECLARATION_REFUSED, subject] = problem
     if omitted_count := len(by_object) - len(problems_by_key):
         problems_by_key[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
             f"declarations of {plural(omitted_count, 'more object')} are refused",

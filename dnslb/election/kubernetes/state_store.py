@@ -26,6 +26,7 @@ from typing import Literal
 
 import trio
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder, GetNewestEpoch
 from dnslb.election.kubernetes.api_codec import (
@@ -602,5 +603,5 @@ class KubernetesStateStore:
         else:
             severity, message, advice = active_alert
             subject = f"{self._namespace}/{self._name}"
-            facts = AlertFacts(causes=((Kind.KUBERNETES, subject),))
+            facts = AlertFacts(causes=(AlertKey(Kind.KUBERNETES, subject),))
             self._alerts.put(severity, STATE_ALERT_KIND, subject, message, advice, facts)

@@ -7,7 +7,33 @@ from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.model.views.status import Severity
+
+
+class IncidentAlert(NamedTuple):
+    """An alert that belongs to an incident."""
+
+    kind: str
+    subject: str
+    severity: Severity
+    """The highest that it has had."""
+
+    @property
+    def key(self) -> AlertKey:
+        return AlertKey(self.kind, self.subject)
+
+
+class ReturnedAlert(NamedTuple):
+    """An alert that has recently fired again after it was gone."""
+
+    kind: str
+    subject: str
+    return_count: int
+
+    @property
+    def key(self) -> AlertKey:
+        return AlertKey(self.kind, self.subject)
 
 
 class UnsentAlert(NamedTuple):
@@ -18,6 +44,10 @@ class UnsentAlert(NamedTuple):
     severity: Severity
     shown_subject: str
     is_only_held: bool = False
+
+    @property
+    def key(self) -> AlertKey:
+        return AlertKey(self.kind, self.subject)
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +63,8 @@ class Incident:
     since_wall: float
     summary: str
     """A one-line description for the notification."""
-    problems: tuple[tuple[str, str, Severity], ...]
-    """The kind, subject and highest severity of its alerts; empty once it has resolved."""
+    problems: tuple[IncidentAlert, ...]
+    """Its alerts; empty once it has resolved."""
     title: str = ""
     """The title and subject of its root cause, as a phrase."""
     kind: str = ""
@@ -56,8 +86,7 @@ class Incident:
     """
     has_worsened: bool = False
     """Whether that began only after it had opened at its severity, so that it was sent again."""
-    returns: tuple[tuple[str, str, int], ...] = ()
-    """The kind and subject of each of its alerts that has recently returned, and how often."""
+    returns: tuple[ReturnedAlert, ...] = ()
     ended_wall: float = 0.0
     """Since when all its alerts are known to be gone; 0 if they are not."""
     unsent_alerts: tuple[UnsentAlert, ...] = ()

@@ -14,6 +14,7 @@ from operator import is_not
 from typing import Literal, NamedTuple
 
 from dnslb.api.alert_entry import Severity as Severity  # noqa: PLC0414 - re-exported
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.balancers.loadbalancer import Endpoint
@@ -76,12 +77,12 @@ class AlertFacts(NamedTuple):
     """What a label should name instead of the subject: a held change's name, or an outage's."""
     omitted_count: int = 0
     """For the subject `MORE`, the number of alerts that it stands for."""
-    causes: tuple[tuple[str, str], ...] = ()
-    """The kind and subject of each alert that would explain this one; "" matches any subject."""
+    causes: tuple[AlertKey, ...] = ()
+    """The alerts that would explain this one; the subject "" matches any."""
     covers: frozenset[str] = frozenset()
     """For an outage, the names, sites, held changes and earlier outages that it accounts for."""
-    linked_to: tuple[str, str] | None = None
-    """The kind and subject of the alert's direct cause, as `dnslb.alerts.root_causes` found it."""
+    linked_to: AlertKey | None = None
+    """The alert's direct cause, as `dnslb.alerts.root_causes` found it."""
     failed: tuple[str, ...] = ()
     """For a blocked failover, the failed addresses that clients still get."""
     is_refusal: bool = False
@@ -118,6 +119,10 @@ class StatusAlert(NamedTuple):
     """Structured details; None if the alert comes as text only, from an older leader or the
     journal.
     """
+
+    @property
+    def key(self) -> AlertKey:
+        return AlertKey(self.kind, self.subject)
 
     @classmethod
     def new(

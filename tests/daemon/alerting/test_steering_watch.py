@@ -11,6 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.alerts.recovery import may_still_be_true
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.alerting.steering_watch import SteeringWatch
@@ -93,7 +94,7 @@ class WatchRig:
 
     def keeps_incident_open(self) -> bool:
         status = replace(self.status.value, steered=self.watch.views)
-        return may_still_be_true(status, (Kind.STEERING, WWW), frozenset())
+        return may_still_be_true(status, AlertKey(Kind.STEERING, WWW), frozenset())
 
 
 @pytest.fixture

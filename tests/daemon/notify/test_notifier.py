@@ -10,6 +10,7 @@ from trio.testing import MockClock
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.api.alert_key import AlertKey
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.notify.receiver_queue import (
     DELIVERY_ATTEMPTS_MAX,
@@ -198,7 +199,7 @@ async def test_consequence_of_a_local_cause_opens_no_incident_of_the_cluster(
 ) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(("raft-copy", "n1"))
-        facts = AlertFacts(causes=(("raft-copy", ""),))
+        facts = AlertFacts(causes=(AlertKey("raft-copy", ""),))
         member.alerts.put("critical", "failover-blocked", "www", "blocked", "look", facts)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.alerts.clear("raft-copy")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.alerts.recovery import may_still_be_true
+from dnslb.api.alert_key import AlertKey
 from dnslb.daemon.alerting.log_resolution import missing_evidence
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.zones.quarantine import DORMANT_S_MAX
@@ -41,7 +42,7 @@ def severities(sim: ControllerSim) -> list[str]:
 
 
 def has_recovered(sim: ControllerSim) -> bool:
-    is_unknown = may_still_be_true(sim.status, ("zone-error", ZONE), frozenset())
+    is_unknown = may_still_be_true(sim.status, AlertKey("zone-error", ZONE), frozenset())
     return not (severities(sim) or is_unknown)
 
 

@@ -34,7 +34,7 @@ def _names_of(alert: StatusAlert) -> tuple[str, ...]:
         return facts.affected_names
     match entry_of(alert.kind).scope:
         case "name":
-            return (alert.subject.partition(" ")[0],)
+            return (alert.key.name,)
         case "change":
             return (facts.shown_subject,)
         case _:

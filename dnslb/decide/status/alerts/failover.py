@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
@@ -80,13 +81,17 @@ class FailoverAlertBuilder:
         if zone is not None and finding.stage == "name-server":
             subjects |= {"provider": "", "zone": zone.name}
         cause_kinds = Kind.FAILOVER_BLOCKED.entry.causes
-        causes = [(kind.id, subjects[kind.scope]) for kind in cause_kinds if kind.scope in subjects]
+        causes = [
+            AlertKey(kind.id, subjects[kind.scope])
+            for kind in cause_kinds
+            if kind.scope in subjects
+        ]
         if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
             msg = obstacle.sentence
             hint = obstacle.next
             facts = obstacle.facts or NO_FACTS
             subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
-            causes.insert(0, (obstacle.kind, subject))
+            causes.insert(0, AlertKey(obstacle.kind, subject))
         else:
             msg = self._describe_wait(finding, zone)
             hint = f"dnslbctl why {name}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.status.explanations import STORE_NEXT_STEP
 from dnslb.model.state.decision_settings import Settings
@@ -34,5 +35,5 @@ def state_store_alert(reason: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
     text = f"cannot save state, so DNS updates are blocked: {reason}"
     cause_kinds = (Kind.KUBERNETES, Kind.KUBERNETES_STATE, Kind.STATE_DIRECTORY)
-    facts = AlertFacts(causes=tuple((kind.value, "") for kind in cause_kinds))
+    facts = AlertFacts(causes=tuple(AlertKey(kind.value, "") for kind in cause_kinds))
     return StatusAlert.new("critical", Kind.STATE_STORE, "state", text, STORE_NEXT_STEP, facts)

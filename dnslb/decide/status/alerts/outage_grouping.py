@@ -12,6 +12,7 @@ from itertools import chain, count, islice
 from operator import attrgetter
 from typing import NamedTuple
 
+from dnslb.api.alert_key import address_of_name, qualified
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.status.alerts.outage import (
     OUTAGE_GAP_S,
@@ -278,8 +279,8 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
 
     They name the first failed address, so the subject stays the same when the outage grows.
     """
-    long_subject = f"{address} of {name}"
-    return chain((address, long_subject), (f"{long_subject} ({suffix})" for suffix in count(2)))
+    long_subject = address_of_name(address, name)
+    return chain((address, long_subject), (qualified(long_subject, str(n)) for n in count(2)))
 
 
 def _outage_cache_key(view: LoadBalancerView | None) -> tuple[object, ...]:

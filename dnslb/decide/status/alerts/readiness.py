@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
+from dnslb.api.alert_key import qualified
 from dnslb.api.text import join_limited
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.dns.readiness import Blocker
@@ -79,7 +80,7 @@ def _build_readiness_alerts(
     if omitted_names := sorted({name for _, names in groups[ZONE_CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(omitted_names, 3)}"
         next_step = "run 'dnslb check provider --config FILE' to list every cause"
-        subject = f"{zone} (more)"
+        subject = qualified(zone, "more")
         facts = AlertFacts(affected_names=tuple(omitted_names))
         alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step, facts)
     return list(alerts.values())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.alerts.root_causes import provider_alert_subject
+from dnslb.api.alert_key import AlertKey, zone_at_server, zones_at_provider
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.decide.status import explanations
@@ -96,7 +96,7 @@ def provider_failure_alerts(
             blamed = [streak for streak in zones.values() if not streak.is_cancelled]
             severity = _severity(blamed[:1], now)
             facts = _failure_facts(oldest_failure)
-            subject = provider_alert_subject(provider)
+            subject = zones_at_provider(provider)
             advice = _failure_next_step(oldest_failure)
             alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, advice, facts))
     return alerts
@@ -123,12 +123,13 @@ def propagation_alerts(
         if not lag.overdue or (outdated_only and not lag.serves_outdated_records):
             continue
         severity: Severity = "warning" if lag.is_fault else "info"
-        subject = f"{zone.name} at {lag.server}"
+        subject = zone_at_server(zone.name, lag.server)
         text = explanations.describe_lag(zone.name, lag)
         advice = explanations.lag_next_step(lag, provider)
         # The zone's own error reports a rejected key too.
         is_key_refused = lag.rcode == explanations.RCODE_KEY_REFUSED
-        facts = AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),)) if is_key_refused else NO_FACTS
+        zone_error = AlertKey(Kind.ZONE_ERROR, zone.name)
+        facts = AlertFacts(causes=(zone_error,)) if is_key_refused else NO_FACTS
         alerts.append(StatusAlert.new(severity, Kind.NOT_PUBLISHED, subject, text, advice, facts))
     if zone.verification.report.unverified is not None:
         problem = f"cannot verify that changes to zone {zone.name} reach the name servers"
