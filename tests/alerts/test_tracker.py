@@ -368,9 +368,59 @@ def test_page_that_a_brief_leader_could_not_deliver_is_sent_by_its_successor():
             tracker.update(
                 problems, now, is_leader=True, can_send=True, has_lasting_leader=is_lasting
             )
-        return tracker.last_stored, [message.state for _, message in tracker.due(now, None)]
+        return tracker.cluster.incidents, [message.state for _, message in tracker.due(now, None)]
 
     stored, undelivered = lead_without_delivering((), range(13), is_lasting=False)
     assert undelivered == ["firing"]
     _, due = lead_without_delivering(stored, range(13, 70), is_lasting=True)
     assert due == ["firing"]
+
+
+def states_of(member: Member) -> list[str]:
+    return list(member.tracker.states().values())
+
+
+@pytest.mark.parametrize(
+    ("key", "is_leader", "is_attended", "states"),
+    [
+        (ALL_DOWN, True, True, ["unstored"]),
+        (ALL_DOWN, False, True, []),
+        (ALL_DOWN, False, False, ["stand-in"]),
+        (ALL_DOWN, True, False, ["handed-over"]),
+        (ZONE_ERROR, False, False, []),
+        (AlertKey(Kind.RAFT_NO_LEADER, "cluster"), False, False, ["leaderless"]),
+        (AlertKey(Kind.CRASH_LOOP, "a"), True, True, ["local"]),
+    ],
+)
+def test_state_of_a_new_page_depends_on_its_kind_and_the_leader(
+    key, is_leader, is_attended, states
+):
+    member = Member()
+    member.run(11, key, is_leader=is_leader, is_attended=is_attended)
+    assert states_of(member) == states
+
+
+def test_unstored_page_is_stranded_and_handed_over_until_the_store_has_it():
+    member, incident_id = leader_with_unstored_page(ZONE_ERROR)
+    for _ in range(2):
+        member.run(1, ZONE_ERROR, is_leader=False)
+        assert states_of(member) == ["stranded"]
+        member.run(1, ZONE_ERROR, is_leader=True)
+        assert states_of(member) == ["handed-over"]
+    member.tracker.set_stored_incidents(member.tracker.cluster.incidents)
+    member.run(200, is_leader=False)
+    assert states_of(member) == ["stored"]
+    assert member.messages == [("firing", incident_id)]
+
+
+def test_stand_in_page_that_the_leader_has_resolved_opens_again_if_its_alert_still_fires():
+    member = Member()
+    member.run(11, ALL_DOWN, is_leader=False, is_attended=False)
+    member.tracker.set_stored_incidents(member.tracker.own.incidents)
+    member.run(1, ALL_DOWN, is_leader=False, is_attended=False)
+    assert states_of(member) == ["handed-over"]
+    member.tracker.set_stored_incidents(())
+    member.run(1, ALL_DOWN, is_leader=False, is_attended=False)
+    assert states_of(member) == []
+    member.run(11, ALL_DOWN, is_leader=False, is_attended=False)
+    assert [state for state, _ in member.messages] == ["firing"] * 2
