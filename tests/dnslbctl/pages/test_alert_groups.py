@@ -71,9 +71,17 @@ def test_alike_alerts_fit_on_one_screen_with_their_count(alert_count):
 
 @pytest.mark.slow
 def test_one_command_approves_the_whole_group():
-    sim = start_unmanaged_sim(60)
+    sim = start_unmanaged_sim(5)
     change_ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
     assert sim.command("approve", *change_ids).ok
+    assert sim.held_ids() == []
+
+
+def test_suggested_command_lists_no_ids_if_there_are_more_than_five():
+    sim = start_unmanaged_sim(6)
+    (alert,) = displayed_alerts(sim)
+    assert not any(change_id in alert["next"] for change_id in sim.held_ids())
+    assert sim.command("approve", *alert["about"]["held"]).ok
     assert sim.held_ids() == []
 
 
