@@ -121,6 +121,12 @@ def test_secret_is_read_from_a_file(tmp_path: Path, line_ending: str) -> None:
     assert read_secret(f"file:{tmp_path}/pw", {}) == Secret(f"{PASSWORD} ")
 
 
+def test_url_after_the_file_prefix_is_not_quoted() -> None:
+    with pytest.raises(InvalidValue, match="a URL instead of a path") as exc_info:
+        read_secret(f"file:https://hooks.example.org/{PASSWORD}", {})
+    assert PASSWORD not in str(exc_info.value)
+
+
 @pytest.mark.parametrize(
     ("content", "message"),
     [

@@ -127,6 +127,8 @@ def _read_referenced_file(settings: Path, file_path: str) -> bytes:
 
     As in the daemon, a relative path is resolved against the working directory.
     """
+    if "://" in file_path:  # It may be the secret itself, so the error must not quote it.
+        raise DnslbError(f"{settings}: expected the path of a file, but found a URL")
     if not exists(Path(file_path)) and exists(settings.parent / file_path):
         raise DnslbError(
             f"cannot find {file_path} in the current directory, but it exists next to {settings}: "

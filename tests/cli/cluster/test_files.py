@@ -576,3 +576,11 @@ def test_renew_puts_the_corrected_provider_into_the_host_files(
     run_cluster_command("renew", "a", "b", "c")
     run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert read_toml(workdir / "there/dnslb.toml")["bind-server"] == "192.0.2.53"
+
+
+def test_url_after_the_file_prefix_is_not_quoted(workdir: Path, capsys: Capture) -> None:
+    (workdir / "dnslb.toml").write_text(f'{COMMON_CONFIG}[notify]\nto = ["file:ntfy://s3cret"]\n')
+    run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
+    error = capsys.readouterr().err
+    assert "found a URL" in error
+    assert "s3cret" not in error
