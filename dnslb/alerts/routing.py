@@ -95,7 +95,6 @@ class ProblemRouter:
             if key.kind in GUARANTEE_KINDS
             if covered_keys.isdisjoint((key, problem.root, *problem.continues))
             if not self._is_always_own(problem)
-            if not _joins_cluster_page(problems.get(problem.root, problem), known)
         }
         return {key: problem for key, problem in critical.items() if problem.root in roots}
 
@@ -142,14 +141,6 @@ class ProblemRouter:
         is_inherited = any(p.alert.kind == kind for p in self._inherited_problems.values())
         is_taken = any(incident.id == incident_id for incident in (*known.cluster, *known.own))
         return incident_id if is_inherited and not is_taken else ""
-
-
-def _joins_cluster_page(root: Problem, known: KnownIncidents) -> bool:
-    """Return whether this instance leads, and will add a root cause to an open page."""
-    incidents = known.cluster_only if known.has_cluster_log else ()
-    pages = (one for one in incidents if one.problems and one.severity == "critical")
-    pages = (page for page in pages if not root.is_new_error(page.evidence, page.ended_wall))
-    return any(root.is_explained_by(set(page.evidence)) for page in pages)
 
 
 def _critical_keys(incidents: Iterable[Incident]) -> set[AlertKey]:

@@ -305,8 +305,11 @@ def test_repeated_page_names_the_new_obstacle_before_the_blocked_failovers():
     assert [alert.kind for alert in message.alerts] == [Kind.ZONE_ERROR, Kind.FAILOVER_BLOCKED]
 
 
-@pytest.mark.parametrize(("error", "page_count"), [("refused", 0), ("timed out", 1)])
-def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, page_count):
+@pytest.mark.parametrize(
+    ("error", "is_attended", "page_count"),
+    [("refused", True, 0), ("timed out", True, 1), ("refused", False, 1), ("timed out", False, 1)],
+)
+def test_only_a_lasting_leader_adds_a_zone_to_the_page_of_its_error(error, is_attended, page_count):
     def zone_error(zone, text):
         key = AlertKey(Kind.ZONE_ERROR, zone)
         alert = StatusAlert.new("critical", *key, "bad", "look")
@@ -318,7 +321,7 @@ def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, 
     assert len(member.messages) == 1
     key, problem = zone_error("example.com", error)
     problems |= {key: problem, AlertKey(Kind.FAILOVER_BLOCKED, "www"): Problem(problem.alert, key)}
-    member.run_with(15, problems, is_leader=True, is_attended=False)
+    member.run_with(15, problems, is_leader=True, is_attended=is_attended)
     assert len({incident_id for _, incident_id in member.messages[1:]}) == page_count
 
 
