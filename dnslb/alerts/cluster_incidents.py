@@ -31,6 +31,7 @@ class ClusterIncidents:
         self._last_led: tuple[IncidentLog, float] | None = None
         """The log and the time, when this instance last led."""
         self._led_term: int | None = None
+        self._took_over_mono = 0.0
 
     @property
     def incidents(self) -> tuple[Incident, ...]:
@@ -44,6 +45,10 @@ class ClusterIncidents:
         stored_ids = {i.id for i in (*self._confirmed, *self.log.snapshot)}
         return [i for i in self.log.incidents if i.id not in stored_ids]
 
+    def led_s(self, now: Now) -> float:
+        """Return for how long this instance has had the log."""
+        return 0.0 if self.log is None else now.mono - self._took_over_mono
+
     def set_stored(self, incidents: tuple[Incident, ...]) -> None:
         self._copy = incidents
         self._confirmed = incidents
@@ -54,6 +59,7 @@ class ClusterIncidents:
             term = get_term()
             self.log = self._interrupted_log(term, now) or self._restored_log(now)
             self._led_term = term
+            self._took_over_mono = now.mono
             self._confirmed = self._copy
         self._last_led = (self.log, now.mono)
 

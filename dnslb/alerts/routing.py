@@ -14,20 +14,13 @@ All others belong to the cluster's log, so a follower does not report them.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S
 from dnslb.alerts.ownership import GUARANTEE_KINDS, LEASE_RISK_KINDS, Ownership
 from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.model.state.notified_incidents import Incident
-
-NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
-"""After this long, a process that found no lasting leader has completed a hold-down itself."""
-_NEW_LEADER_S = 17.0
-"""After this long in office, every member knows that a leader has lasted."""
 
 Problems = Mapping[AlertKey, Problem]
 
@@ -37,7 +30,6 @@ class KnownIncidents(NamedTuple):
 
     own: tuple[Incident, ...]
     cluster: tuple[Incident, ...]
-    has_cluster_log: bool
 
     @property
     def cluster_only(self) -> list[Incident]:
@@ -53,18 +45,24 @@ class ProblemRouter:
         self._ownership = ownership
         self._stand_in_problems: Problems = {}
         """The problems that this instance is reporting in place of a leader."""
-        self._inherited_problems: Problems = {}
-        """The problems that other members may be reporting in place of a leader."""
-        self._took_over_mono = -math.inf
+        self._contested_kinds: set[str] = set()
+        """The kinds that a follower may be standing in for, while this instance is a new leader."""
 
     def route(
-        self, problems: Problems, known: KnownIncidents, *, has_lasting_leader: bool
+        self,
+        problems: Problems,
+        known: KnownIncidents,
+        *,
+        has_lasting_leader: bool,
+        is_new_leader: bool,
     ) -> set[AlertKey]:
         """Return the problems that belong in the own log. Call this with each update."""
         if has_lasting_leader:
             self._stand_in_problems = self._unfinished_stand_in_problems(problems, known)
         else:
             self._stand_in_problems = self._unattended_problems(problems, known)
+        contested = self._unattended_problems(problems, known) if is_new_leader else {}
+        self._contested_kinds = {problem.alert.kind for problem in contested.values()}
         keys = {key for key, problem in problems.items() if self._is_always_own(problem)}
         keys.update(self._stand_in_problems)
         # A consequence stays in the log that has it, also when its cause changes.
@@ -79,6 +77,15 @@ class ProblemRouter:
             return incident_id
         is_stand_in = any(p.alert.kind == kind for p in self._stand_in_problems.values())
         return self._ownership.shared_id(kind) if is_stand_in else ""
+
+    def cluster_incident_id(self, kind: str, known: KnownIncidents) -> str:
+        """Return the shared id for a new incident of the cluster's log, or "" if it needs none.
+
+        Members learn at different times that a new leader has lasted, so one may send that id.
+        """
+        incident_id = self._ownership.shared_id(kind)
+        is_taken = any(incident.id == incident_id for incident in (*known.cluster, *known.own))
+        return incident_id if kind in self._contested_kinds and not is_taken else ""
 
     def _is_always_own(self, problem: Problem) -> bool:
         return self._ownership.is_always_own(problem.root.kind, problem.severity)
@@ -107,40 +114,6 @@ class ProblemRouter:
         keys = {alert.key for incident in shared for alert in incident.problems}
         keys = keys.union(self._stand_in_problems) - _critical_keys(known.cluster)
         return {k: p for k, p in problems.items() if k in keys and p.severity == "critical"}
-
-    def track_inherited_problems(
-        self,
-        problems: Problems,
-        known: KnownIncidents,
-        now_mono: float,
-        *,
-        is_leader: bool,
-        is_new_process: bool,
-    ) -> None:
-        """Track the problems that another member may be reporting in place of a leader."""
-        if not is_leader:
-            self._inherited_problems = self._unattended_problems(problems, known)
-            return
-        keys = self._inherited_problems.keys() - _critical_keys(known.cluster)
-        inherited = {key: problems[key] for key in keys if key in problems}
-        if not known.has_cluster_log:
-            self._took_over_mono = now_mono
-        # A new process assumes that the leader before it lasted, and a younger member may have seen
-        # too little of that leader. Either way, another member may be standing in.
-        is_new_leader = now_mono - self._took_over_mono < _NEW_LEADER_S
-        if (is_new_process or is_new_leader) and self._ownership.get_term():
-            inherited |= self._unattended_problems(problems, known)
-        self._inherited_problems = inherited
-
-    def cluster_incident_id(self, kind: str, known: KnownIncidents) -> str:
-        """Return the shared id for an inherited problem, unless another incident has that id.
-
-        Members can disagree on whether the last leader lasted, so one may have sent that id.
-        """
-        incident_id = self._ownership.shared_id(kind)
-        is_inherited = any(p.alert.kind == kind for p in self._inherited_problems.values())
-        is_taken = any(incident.id == incident_id for incident in (*known.cluster, *known.own))
-        return incident_id if is_inherited and not is_taken else ""
 
 
 def _critical_keys(incidents: Iterable[Incident]) -> set[AlertKey]:

@@ -48,7 +48,7 @@ from typing import Literal
 
 from dnslb.alerts.cluster_incidents import ClusterIncidents
 from dnslb.alerts.display import completed
-from dnslb.alerts.hold_down import HoldDownTracker
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.ownership import (
     CUT_OFF_KINDS,
@@ -59,7 +59,7 @@ from dnslb.alerts.ownership import (
 )
 from dnslb.alerts.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.alerts.recovery import IsUnknown
-from dnslb.alerts.routing import NEW_PROCESS_S, KnownIncidents, ProblemRouter, Problems
+from dnslb.alerts.routing import KnownIncidents, ProblemRouter, Problems
 from dnslb.api.alert_key import AlertKey
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
@@ -70,6 +70,10 @@ _OWN_LOG_ONLY: tuple[Origin, ...] = ("local", "leaderless", "stand-in", "strande
 
 _OLD_FAILURE_S = 25.0
 """After this long, earlier processes have had the time to report a failure."""
+_NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
+"""After this long, a process that found no lasting leader has completed a hold-down itself."""
+_NEW_LEADER_S = 17.0 + CRITICAL_DELAY_S
+"""By then, every member knows that a leader has lasted, and has ended its earlier hold-downs."""
 
 
 class IncidentTracker:
@@ -134,8 +138,7 @@ class IncidentTracker:
 
     @property
     def _known(self) -> KnownIncidents:
-        has_cluster_log = self.shared_log is not None
-        return KnownIncidents(self.own.incidents, self.cluster.incidents, has_cluster_log)
+        return KnownIncidents(self.own.incidents, self.cluster.incidents)
 
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
@@ -164,13 +167,14 @@ class IncidentTracker:
     ) -> None:
         """Update both logs, once a second. ``can_send`` is whether notifications are configured."""
         self._firing_kinds = {key.kind for key in problems}
-        is_new_process = now.mono - self._started_mono < NEW_PROCESS_S
         if not is_leader:
             self._strand_unstored_incidents(now)
-        self._router.track_inherited_problems(
-            problems, self._known, now.mono, is_leader=is_leader, is_new_process=is_new_process
+        own_keys = self._router.route(
+            problems,
+            self._known,
+            has_lasting_leader=has_lasting_leader,
+            is_new_leader=is_leader and self._has_just_taken_over(now),
         )
-        own_keys = self._router.route(problems, self._known, has_lasting_leader=has_lasting_leader)
         if is_leader:
             self.cluster.lead(self._ownership.get_term, now)
         unverified_keys = self._unverified_stranded_keys()
@@ -181,12 +185,16 @@ class IncidentTracker:
             lambda key, *details: key in unverified_keys or is_unknown(key, *details),
         )
         if self.shared_log is not None:
-            if is_new_process:
+            if now.mono - self._started_mono < _NEW_PROCESS_S:
                 self._skip_hold_down_of_old_failures(problems, now)
             self.shared_log.update(problems, now, own_keys.__contains__, is_unknown)
         if not can_send:
             self._forget_resolved_incidents()
         self._hand_over(now, can_send=can_send)
+
+    def _has_just_taken_over(self, now: Now) -> bool:
+        """Return whether this leader is new, and is not a single instance or the very first one."""
+        return self.cluster.led_s(now) < _NEW_LEADER_S and bool(self._ownership.get_term())
 
     def _strand_unstored_incidents(self, now: Now) -> None:
         """Stop leading, and move the incidents that the next leader may lack to the own log."""
