@@ -8,11 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from msgspec import UNSET
+
+from dnslb.api.alert_kinds import entry_of
 from dnslb.api.codec import to_time
 from dnslb.api.text import first_sentence
+from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import SEVERITIES, OpenIncident
 
 INCIDENT_EVENT = "incident"
+
+
+def known_impact(incident: Incident) -> bool | None:
+    """Return whether an incident has affected clients, or None if dnslb cannot tell."""
+    if incident.affects_clients is True:
+        return True
+    kinds = {incident.kind, *(alert.kind for alert in incident.problems)}
+    is_possible = any(entry_of(kind).may_affect_clients for kind in kinds)
+    return None if is_possible or incident.affects_clients is UNSET else False
 
 
 def incident_fields(incident: OpenIncident) -> dict[str, object]:

@@ -24,6 +24,7 @@ _TRAILING_TIME_S = 30.0
 """A timeline continues this long after the resolution, to include its notification."""
 _START_SPREAD_S = 60.0
 """How far members may differ on the start of an incident that each of them opens by itself."""
+_IMPACTS_BY_GRAVITY = (False, None, True)
 _MINOR_KINDS = frozenset({"published", "learned", "stall"})
 
 
@@ -97,7 +98,8 @@ def _add_event(
         earlier = occurrences.pop()
         incident.since_wall = min(incident.since_wall, earlier.since_wall)
         record["since"] = to_time(incident.since_wall)
-        record["affected_clients"] = earlier.record["affected_clients"] or fields.affected_clients
+        impacts = earlier.record["affected_clients"], fields.affected_clients
+        record["affected_clients"] = max(impacts, key=_IMPACTS_BY_GRAVITY.index)
         # A member that was stopped meanwhile logs an outdated copy, and notices its end late.
         if earlier.resolved_wall is not None and at_wall < math.inf and not fields.ended_at:
             incident = earlier

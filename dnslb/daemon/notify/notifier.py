@@ -16,7 +16,7 @@ from typing import Protocol
 import trio
 
 from dnslb.alerts.hold_down import SAMPLE_S
-from dnslb.alerts.incident_events import IncidentEventLogger
+from dnslb.alerts.incident_events import IncidentEventLogger, known_impact
 from dnslb.alerts.incidents import IncidentLog, Notification
 from dnslb.alerts.problems import Problem, problem_inputs, problems_by_key
 from dnslb.alerts.recovery import may_still_be_true
@@ -243,7 +243,7 @@ class AlertNotifier:
                 i.since_wall,
                 i.ended_wall or None,
                 i.summary,
-                i.affects_clients if isinstance(i.affects_clients, bool) else None,
+                known_impact(i),
             )
             for _, i in self.tracker.open_incidents()
         ]

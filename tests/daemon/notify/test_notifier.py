@@ -525,3 +525,13 @@ async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_le
         assert leader.notifications == ["firing all-down"]
         attempts = (*leader.delivery_attempts, *follower.delivery_attempts)
         assert {message.incident.id for message in attempts} == {store.state.incidents[0].id}
+
+
+@pytest.mark.parametrize(("kind", "impact"), [("steering", None), ("state-store", False)])
+async def test_incident_is_listed_without_impact_only_if_its_alerts_rule_that_out(
+    autojump_clock: MockClock, kind: str, impact: bool | None
+) -> None:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire((kind, "www"))
+        await trio.sleep(2 * CRITICAL_DELAY_S)
+        assert [i.affects_clients for i in member.notifier.open_incidents] == [impact]
