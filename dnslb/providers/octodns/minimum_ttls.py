@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 _TTL_MIN_S_BY_PACKAGE = {
     "octodns_digitalocean": 30,
-    "octodns_dnsimple": 60,
+    "octodns_dnsimple": 60,  # https://support.dnsimple.com/articles/what-is-ttl/
     "octodns_gandi": 300,
     "octodns_hetzner": 60,
     "octodns_ovh": 60,
