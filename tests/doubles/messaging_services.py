@@ -2,7 +2,9 @@
 
 Most of these services have fixed host names. The double is therefore a proxy on loopback that
 responds to each tunnel itself, with a certificate for that name. It never forwards anything.
-It follows the services' API references, and has not been compared with the live services.
+
+Each parser names its sources. None has been compared with the live service, and the responses to a
+wrong URL are only plausible.
 """
 
 from __future__ import annotations
@@ -77,13 +79,19 @@ def _require(condition: object, status: int, body: str) -> None:
 
 
 def _slack(request: Request) -> tuple[str, list[str]]:
+    """Follows api.slack.com/docs/message-formatting, and `MessageAttachment` in node-slack-sdk.
+
+    The errors and the length at which Slack truncates are not confirmed by these sources.
+    """
     _require(request.path == urlsplit(URL_BY_SERVICE["Slack"]).path, 404, "no_service")
     attachments = request.payload.get("attachments", [])
     parts = [request.payload.get("text")]
     parts += [attachment.get(key) for attachment in attachments for key in ("title", "text")]
     text = "\n".join(filter(None, parts))
     _require(text, 400, "no_text")
-    _require(len(text) <= 40_000, 400, "msg_too_long")
+    has_content = all(one.get("text") or one.get("fallback") for one in attachments)
+    _require(has_content, 400, "invalid_payload")
+    text = text[:40_000]
     markup = re.findall("<.*?>", text)
     if request.payload.get("mrkdwn", True) or any("mrkdwn_in" in one for one in attachments):
         markup += re.findall(r"([*_~`]).+?\1", text)
@@ -96,7 +104,22 @@ def _markdown(text: str) -> tuple[str, list[str]]:
     return re.sub(r"\\(\W|_)", r"\1", text), markup
 
 
+def _teams_block(block: dict[str, Any]) -> tuple[str, list[str]]:
+    if block["type"] == "RichTextBlock":
+        _require(all(run["type"] == "TextRun" for run in block["inlines"]), 400, "not a TextRun")
+        return "".join(run["text"] for run in block["inlines"]).replace("\n", " "), []
+    _require(block["type"] == "TextBlock" and block["wrap"], 400, "the text would be cut off")
+    # Only a blank line starts a new line, and the mobile apps show most backslashes.
+    text = "\n".join(part.replace("\n", " ") for part in block["text"].split("\n\n"))
+    return re.sub(r"\\([*_\[\])])", r"\1", text), _markdown(text)[1]
+
+
 def _teams(request: Request) -> tuple[str, list[str]]:
+    """Follows "Format cards in Teams" and the Adaptive Cards text features at learn.microsoft.com.
+
+    Escapes follow MarkDownBlockParser.cpp in microsoft/Teams-AdaptiveCards-Mobile (c6faeb4e).
+    The size limit and the workflow's responses are not confirmed by these sources.
+    """
     _require(request.path == _TEAMS_PATH, 404, '{"error":{"code":"WorkflowNotFound"}}')
     query = parse_qs(urlsplit(URL_BY_SERVICE["Teams"]).query)
     _require(request.query == query, 401, '{"error":{"code":"AuthorizationFailed"}}')
@@ -105,14 +128,18 @@ def _teams(request: Request) -> tuple[str, list[str]]:
     card = attachment["content"]
     is_card = attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
     _require(is_card and card["type"] == "AdaptiveCard", 400, "not an Adaptive Card")
-    _require(all(block["wrap"] for block in card["body"]), 400, "the text would be cut off")
-    # As in any Markdown, only a blank line starts a new line.
-    paragraphs = "\n\n".join(block["text"] for block in card["body"]).split("\n\n")
-    text, markup = _markdown("\n".join(part.replace("\n", " ") for part in paragraphs))
+    blocks = [_teams_block(block) for block in card["body"]]
+    text = "\n".join(line for line, _ in blocks)
+    markup = [item for _, items in blocks for item in items]
     return text, markup + re.findall(r"\{\{", text) + card["msteams"].get("entities", [])
 
 
 def _telegram(request: Request) -> tuple[str, list[str]]:
+    """Follows Client.cpp in tdlib/telegram-bot-api.
+
+    The limit of 4,096 characters is as client libraries quote it. The HTML rules are not confirmed.
+    """
+
     def error(description: str) -> str:
         return json.dumps({"ok": False, "description": description})
 
@@ -120,6 +147,7 @@ def _telegram(request: Request) -> tuple[str, list[str]]:
     _require(request.path == f"/bot123456789:{TOKEN}/sendMessage", 401, error("Unauthorized"))
     _require(payload["chat_id"] in TELEGRAM_CHAT_IDS, 400, error("Bad Request: chat not found"))
     _require(payload["parse_mode"] == "HTML", 400, error("the double parses only HTML"))
+    _require(len(payload["text"].encode()) <= 2**15, 400, error("Bad Request: text is too long"))
     tag_pattern = r"</?(?:a|b|blockquote|code|em|i|pre|s|strong|u)(?: [^<>]*)?>"
     untagged = re.sub(tag_pattern, "", payload["text"])
     is_invalid = re.search(r"[<>]|&(?!(lt|gt|amp|quot|#\d+|#x[\da-f]+);)", untagged)
@@ -131,25 +159,35 @@ def _telegram(request: Request) -> tuple[str, list[str]]:
 
 
 def _discord(request: Request) -> tuple[str, list[str]]:
+    """Follows "Execute Webhook" in discord/discord-api-docs (c98d64bc), except for Markdown."""
     path = urlsplit(URL_BY_SERVICE["Discord"]).path
     _require(request.path == path, 401, '{"message": "Invalid Webhook Token", "code": 50027}')
     content = request.payload.get("content", "")
-    _require(0 < len(content) <= 2000, 400, '{"content": ["Must be 2000 or fewer in length."]}')
+    _require(content, 400, '{"message": "Cannot send an empty message", "code": 50006}')
+    _require(len(content) <= 2000, 400, '{"message": "Invalid Form Body", "code": 50035}')
     text, markup = _markdown(content)
     has_previews = not request.payload.get("flags", 0) & _DISCORD_SUPPRESS_EMBEDS
     return text, markup + (["link previews"] if has_previews else [])
 
 
 def _ntfy(request: Request) -> tuple[str, list[str]]:
+    """Follows `transformBodyJSON` and `handlePublishBody` in binwiederhier/ntfy (81a486ad)."""
     payload = request.payload
+    _require(len(request.body) < 8192, 413, '{"code":41303,"error":"JSON body too large"}')
     _require(request.path == "/" and payload["topic"] == TOKEN, 403, '{"error":"forbidden"}')
-    _require(len(payload["message"].encode()) <= 4096, 413, '{"error":"message too large"}')
+    # A longer message becomes an attachment, which a server refuses unless it stores them.
+    is_text = len(payload["message"].encode()) < 4096
+    _require(is_text, 400, '{"code":40014,"error":"invalid request: attachments not allowed"}')
     is_markdown = payload.get("markdown") or "x-markdown" in request.headers
     text = "\n".join(filter(None, (payload.get("title"), payload["message"])))
     return text, ["Markdown"] if is_markdown else []
 
 
 def _pagerduty(request: Request) -> tuple[str, list[str]]:
+    """Follows docs/events-API-v2 in PagerDuty/developer-docs (9422439).
+
+    It also demands a deduplication key for a trigger, without which dnslb could not resolve it.
+    """
     event = request.payload
     _require(request.path == "/v2/enqueue", 404, "Not Found")
     _require(event["routing_key"] == TOKEN, 400, "Invalid routing key")
@@ -168,7 +206,7 @@ _PARSER_AND_RESPONSE_BY_SERVICE = {
     "Slack": (_slack, 200, "ok"),
     "Teams": (_teams, 202, ""),
     "Telegram": (_telegram, 200, '{"ok":true,"result":{"message_id":1}}'),
-    "Discord": (_discord, 204, ""),
+    "Discord": (_discord, 200, '{"id":"1"}'),
     "ntfy": (_ntfy, 200, '{"id":"1","event":"message"}'),
     "PagerDuty": (_pagerduty, 202, '{"status":"success","message":"Event processed"}'),
 }
@@ -184,6 +222,7 @@ class MessagingServices:
         """The status, body and headers with which a service responds to every request."""
         self.open_incidents: set[str] = set()
         """The deduplication keys of PagerDuty's open incidents."""
+        self.discord_saves_messages = True
         self.tunnel_count = 0
         self.environ = {"SSL_CERT_FILE": str(authority.ca_file)}
         files = authority.issue(*_SERVICE_BY_HOST)
@@ -204,6 +243,14 @@ class MessagingServices:
             return *rejection.args, {}
         except (KeyError, TypeError, ValueError) as error:
             return 400, f"invalid_payload: {error!r}", {}
+        if service == "Discord":
+            # Only a client that waits learns that its message was not saved.
+            if request.query.get("wait") != ["true"]:
+                status, body = 204, ""
+            elif not self.discord_saves_messages:
+                status, body = 500, ""
+            if not self.discord_saves_messages:
+                return status, body, {}
         if service == "PagerDuty":
             is_trigger = request.payload["event_action"] == "trigger"
             update = self.open_incidents.add if is_trigger else self.open_incidents.discard

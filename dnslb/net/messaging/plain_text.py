@@ -15,6 +15,7 @@ from apprise import NotifyFormat, OverflowMode
 from apprise.conversion import convert_between
 
 from dnslb.net.messaging.plugins import plugin_name
+from dnslb.net.messaging.teams_card import card_body
 
 _SHORTENED_NOTE = "\n(shortened; see dnslbctl status)"
 _MARKDOWN_CHATS = frozenset(
@@ -24,10 +25,12 @@ _MARKDOWN_CHATS = frozenset(
     )
 )
 """The plugins whose service renders Markdown in what Apprise sends as plain text."""
-_CHATS = _MARKDOWN_CHATS | {"feishu", "flock", "lark", "mastodon", "matrix", "slack", "telegram"}
+_CHATS = _MARKDOWN_CHATS.union(
+    ("feishu", "flock", "lark", "mastodon", "matrix", "slack", "telegram", "workflows")
+)
 """The plugins whose service has mentions, besides those to which Apprise sends Markdown."""
 _LENGTH_MAX_BY_PLUGIN = {"ntfy": 4000, "workflows": 12_000}
-"""ntfy turns more than 4,096 bytes into an attachment. Teams accepts 28 KB, counted as UTF-16."""
+"""ntfy turns 4,096 bytes or more into an attachment. Teams accepts 28 KB, counted as UTF-16."""
 _MARKDOWN_SYNTAX = re.compile(r"[\\`*_~|\[\]<>]|(?<!\S)#|^-", re.MULTILINE)
 _MENTION_START = re.compile(r"@|<(?=at\b)|\{(?=\{)", re.IGNORECASE)
 """Matches what a backslash cannot disarm: @name, <at>name</at>, and {{DATE(...)}} in Teams."""
@@ -42,8 +45,10 @@ def render(text: str, plugin: Any) -> tuple[str, str]:
     title = "" if is_chat else truncate(first_line, max(plugin.title_maxlen, 0))
     if title == first_line and rest:
         text = rest
-    if name == "workflows":
-        text = text.replace("\n", "\n\n")  # A card joins lines unless a blank one separates them.
+    is_plain_card = name == "workflows" and not plugin.template
+    if name == "workflows" and plugin.template:
+        # A TextBlock joins lines unless a blank one separates them.
+        text = text.replace("\n", "\n\n")
 
     def escaped(body: str) -> str:
         if is_chat:
@@ -57,7 +62,7 @@ def render(text: str, plugin: Any) -> tuple[str, str]:
         body = escaped(body)
         if is_markdown:
             body = convert_between(NotifyFormat.TEXT, NotifyFormat.MARKDOWN, body)
-        return len(json.dumps(body))
+        return len(json.dumps(card_body(body) if is_plain_card else body))
 
     length_max = _LENGTH_MAX_BY_PLUGIN.get(name, plugin.body_maxlen)
     if plugin.overflow_mode == OverflowMode.UPSTREAM and sent_length(text) > length_max:

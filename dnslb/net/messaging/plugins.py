@@ -11,6 +11,7 @@ from apprise.plugins import url_to_dict
 
 from dnslb.net.messaging.failures import without_secrets
 from dnslb.net.messaging.services import PAGERDUTY, known_service
+from dnslb.net.messaging.teams_card import use_plain_card
 from dnslb.net.messaging.transport import NO_API_KEY
 
 RESPONSE_S_MAX = 10.0
@@ -68,6 +69,9 @@ def load_plugin(url: str, **defaults: object) -> Any:
     # Load no link previews. With Markdown or a template, the message itself is an embed.
     if plugin_name(type(plugin)) == "discord" and is_text and not plugin.template:
         plugin.flags = (plugin.flags or 0) | _DISCORD_SUPPRESS_EMBEDS
+    if plugin_name(type(plugin)) == "workflows" and not plugin.template:
+        plugin.notify_format = apprise.NotifyFormat.TEXT
+        use_plain_card(plugin)
     return plugin
 
 

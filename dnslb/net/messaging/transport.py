@@ -1,4 +1,4 @@
-"""Gives Apprise's HTTP requests the proxies and trusted CAs of dnslb's own. Runs in the worker."""
+"""Adjusts Apprise's HTTP requests, such as their proxies and trusted CAs. Runs in the worker."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from dnslb.net.http.proxy import proxy_for
 
 NO_API_KEY = "no-api-key"
 """Stands in for the API key that Apprise demands for PagerDuty, whose Events API needs none."""
+_DISCORD_WEBHOOKS = "https://discord.com/api/webhooks/"
 
 
 def configure_requests(on_response: Callable[[Response], None]) -> None:
@@ -28,6 +29,10 @@ def configure_requests(on_response: Callable[[Response], None]) -> None:
         options["proxies"] = {"all": proxy} if proxy else {}
         if request.headers.get("Authorization") == f"Token token={NO_API_KEY}":
             del request.headers["Authorization"]
+        # Without this, Discord reports success for a message that it did not save. Apprise puts
+        # the parameter into the body, but Discord defines it for the query.
+        if str(request.url).startswith(_DISCORD_WEBHOOKS):
+            request.prepare_url(str(request.url), {"wait": "true"})
         response = send(adapter, request, **options)
         on_response(response)
         return response

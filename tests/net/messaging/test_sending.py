@@ -43,6 +43,22 @@ async def test_long_message_is_shortened_to_the_services_limit(services, service
     assert post.markup == []
 
 
+@pytest.mark.parametrize("service", URL_BY_SERVICE)
+async def test_message_about_300_names_is_accepted_and_readable(services, service):
+    lines = [f"www-{n}.example.org (A): 192.0.2.{n % 250} is down (HTTP 503)" for n in range(300)]
+    message = PAGE._replace(text="\n  ".join([FIRST_LINE, *lines]), summary="; ".join(lines))
+    assert await send_message(URL_BY_SERVICE[service], message) is None
+    (post,) = services.posts[service]
+    shown_lines = stripped_lines(post.text)
+    assert shown_lines[:21] == [FIRST_LINE, *lines[:20]]
+    assert shown_lines[-1] in (lines[-1], "(shortened; see dnslbctl status)")
+
+
+async def test_message_that_discord_does_not_save_is_a_failure(services):
+    services.discord_saves_messages = False
+    assert await send_message(URL_BY_SERVICE["Discord"], PAGE) == Failure("returned HTTP 500")
+
+
 async def test_pagerduty_incident_opens_worsens_and_resolves(services):
     stages = [PAGE._replace(severity="warning"), PAGE, PAGE, PAGE._replace(worsened=True)]
     for message in stages:
