@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from tests.generated.alert_oracle import Alert
 from tests.generated.ground_truth import LoggedAlert
 from tests.generated.oracle import Oracle
 from tests.generated.pages import LinkedAlert, Message, Page
@@ -28,8 +29,11 @@ class Grouping:
         """Return whether one of the firing alerts may keep a page open."""
         raise NotImplementedError
 
-    def may_lack_data(self, page: Page) -> bool:
-        """Return whether dnslb may be unable to tell that a page's alerts have ended."""
+    def may_lack_data(self, page: Page, provider_alerts: Sequence[Alert]) -> bool:
+        """Return whether dnslb may be unable to tell that a page's alerts have ended.
+
+        ``provider_alerts`` are the providers' failures, of any severity.
+        """
         raise NotImplementedError
 
     def update(self) -> None:
@@ -75,11 +79,12 @@ class AnyGrouping(Grouping):
         kinds = {linked.root_cause["kind"] for linked in alerts}
         return bool(kinds if "crash-loop" in page.families else kinds - {"crash-loop"})
 
-    def may_lack_data(self, page: Page) -> bool:
+    def may_lack_data(self, page: Page, provider_alerts: Sequence[Alert]) -> bool:
         names = self._truth.balancers_by_name.keys() | {n.fqdn for n in self._truth.scenario.names}
         has_unread_zone = self._model.may_have_unread_zone(self._truth.scenario.providers)
         return (
             has_unread_zone
+            or bool(provider_alerts)
             or (page.may_be_shared and self._model.has_failed_server(names))
             or not self._model.is_health_known(names)
         )

@@ -365,7 +365,7 @@ class IncidentOracle(Grouping):
             or subjects & incident.words
         )
 
-    def may_lack_data(self, page: Page) -> bool:
+    def may_lack_data(self, page: Page, provider_alerts: Sequence[Alert]) -> bool:
         incident = self._incidents[page]
         names = incident.member_names
         kinds = {kind for kind, _ in incident.keys} | (page.families - {OUTAGE})
@@ -373,8 +373,13 @@ class IncidentOracle(Grouping):
         providers = set(self._truth.scenario.providers if _is_open_ended(page) else ())
         providers |= incident.providers
         providers.update(c.provider for c in self._truth.all_copies if c.name.fqdn in names)
+        has_unread_zone = self._model.may_have_unread_zone(providers) or any(
+            # A zone that has not been found can be any zone.
+            alert["kind"] == "zone-unknown" or providers & self._providers_of(key_of(alert))
+            for alert in provider_alerts
+        )
         return (
-            (not is_zoneless and self._model.may_have_unread_zone(providers))
+            (has_unread_zone and not is_zoneless)
             # A follower cannot tell why a failed address is still in DNS.
             or (page.may_be_shared and self._model.has_failed_server(names))
             or not self._model.is_health_known(names)

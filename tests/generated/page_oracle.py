@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.generated.alert_oracle import AlertOracle, OverdueProblem
+from tests.generated.alert_oracle import Alert, AlertOracle, OverdueProblem
 from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER
 from tests.generated.grouping import AnyGrouping, Grouping
@@ -28,6 +28,7 @@ from tests.generated.pages import (
     BLOCKED,
     HOLD_DOWN_S,
     PAGE_DEADLINE_S,
+    PROVIDER,
     AlertKey,
     LinkedAlert,
     Message,
@@ -166,7 +167,9 @@ class PageOracle:
         self._require_any_page()
         self._require_impact_told()
         self._require_crash_loop_pages({status["instance_id"] for status in statuses})
-        self._require_resolutions(alerts)
+        all_alerts = (alert for status in statuses for alert in status["attention"])
+        provider_alerts = [alert for alert in all_alerts if family_of(alert["kind"]) == PROVIDER]
+        self._require_resolutions(alerts, provider_alerts)
 
     def _follow_leader(self, statuses: Sequence[Mapping[str, Any]]) -> list[LinkedAlert]:
         """Return the leader's alerts. A new leader raises its own, so their time begins again."""
@@ -349,7 +352,9 @@ class PageOracle:
 
     # ------------------------------------------------------------------------- missing resolutions
 
-    def _require_resolutions(self, alerts: Sequence[LinkedAlert]) -> None:
+    def _require_resolutions(
+        self, alerts: Sequence[LinkedAlert], provider_alerts: Sequence[Alert]
+    ) -> None:
         now = self._truth.now()
         self.is_resolving = False
         for page in self._open_pages:
@@ -357,7 +362,7 @@ class PageOracle:
                 page.justified_at = now
                 continue
             self.is_resolving = True
-            if self._grouping.may_lack_data(page):
+            if self._grouping.may_lack_data(page, provider_alerts):
                 page.justified_at = now
             # The first minute after a restart or a leader change does not count.
             quiet_from = max(page.justified_at, self._model.disturbed_at + RESOLVE_S)

@@ -211,14 +211,8 @@ class RecoveryModel:
     def may_have_unread_zone(self, providers: Collection[Provider]) -> bool:
         """Return whether the leader may be unable to read a zone at one of these providers."""
         truth = self._truth
-        oracle = self._oracle
         return any(truth.faults_by_provider[p] != ProviderFaults() for p in providers) or any(
-            oracle.writable_from(copy, is_urgent=False) > truth.now()
-            or (
-                copy.provider in providers
-                and oracle.obstacle_tracker.exemptions_by_copy[copy].blocked_until > truth.now()
-                and oracle.obstacle_tracker.justifies_alert("zone-error", [copy])
-            )
+            self._oracle.writable_from(copy, is_urgent=False) > truth.now()
             for copy in truth.copies_by_key.values()
         )
 

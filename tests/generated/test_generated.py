@@ -23,7 +23,7 @@ from tests.generated.scenario import parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
-DEFAULT_SEEDS = (7, 8, 19, 23, 34)
+DEFAULT_SEEDS = (7, 8, 11, 23, 37)
 """Cheap ones, which together have every provider and every election."""
 SLOW_SEEDS = [seed for seed in range(1, 41) if seed not in DEFAULT_SEEDS]
 LONG_SEEDS = range(41, 121)

@@ -36,6 +36,13 @@ def only_message(site, severity):
     return message
 
 
+def assert_one_page(site, text):
+    """An outage that lasts 10 s pages before the third one, whose alert then joins that page."""
+    message = only_message(site, "critical")
+    assert text in message["text"] or message["title"] == f"outage ({site.name})", message
+    assert text in site.ctl("why", site.name)
+
+
 def survivor_is_overloaded(site):
     failed, survivor = site.servers
     failed.stop()
@@ -47,13 +54,12 @@ def survivor_is_overloaded(site):
             paged_at = min(paged_at, time.monotonic())
         time.sleep(1)
     overload = f"Overload is a likely cause, because it went down after {failed.address}"
-    assert overload in only_message(site, "critical")["text"]
-    assert overload in site.ctl("why", site.name)
+    assert_one_page(site, overload)
 
 
 def name_is_briefly_down_three_times(site):
     for _ in range(3):
-        assert site.messages == []
+        assert "completely down" not in site.ctl("why", site.name)
         for server in site.servers:
             server.stop()
         time.sleep(2.5)
@@ -62,9 +68,8 @@ def name_is_briefly_down_three_times(site):
         time.sleep(40)
     site.wait(lambda: site.messages)
     time.sleep(QUIET_S)
-    text = only_message(site, "critical")["text"]
-    assert f"{site.name} has been completely down 3 times" in text
-    assert "Overload" not in text
+    assert_one_page(site, f"{site.name} has been completely down 3 times")
+    assert "Overload" not in site.ctl("why", site.name)
 
 
 def assert_one_warning(site, server, counts):
@@ -130,8 +135,6 @@ SITUATIONS = (
 
 
 def run_situation(situation, site):
-    site.wait(lambda: site.published == site.servers)
-    site.wait(lambda: "HEALTHY" in site.ctl("status"))
     began_at = time.strftime("%FT%TZ", time.gmtime())
     try:
         situation(site)
@@ -153,6 +156,9 @@ def test_readme_configuration_reports_recurring_failures_and_no_ordinary_ones(
             network = make_network("dnslb", "web")
             site = ReadmeInstallation(tmp_path / str(index), network, start_named, member_count)
             stack.enter_context(closing(site)).start()
+            # Starting all of them at once would starve their elections of CPU time.
+            site.wait(lambda site=site: site.published == site.servers)
+            site.wait(lambda site=site: "HEALTHY" in site.ctl("status"))
             runs.append(threads.submit(run_situation, situation, site))
         errors = [error for run in runs if (error := run.exception())]
     if errors:
