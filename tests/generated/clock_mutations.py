@@ -41,7 +41,7 @@ def _ignore_stored_failure(stored: object, now: Now) -> FailureClock:
     return FailureClock(now.mono, now.wall)
 
 
-def _reset_instead_of_pausing(clock: FailureClock, now: Now) -> None:
+def _reset_instead_of_pausing(clock: FailureClock, cause: str, now: Now) -> None:
     clock.counted_s = 0.0
     clock.counting_mono = None
 
