@@ -1,4 +1,4 @@
-"""Counts what dnslb retains under churn: ``python -m tests.churn.retained MEMBERS ROUNDS SECONDS``.
+"""Counts what dnslb retains under churn: ``python -m tests.churn.retained MEMBERS``.
 
 The output is JSON, with the counts after half of the rounds and after all of them.
 """
@@ -20,11 +20,16 @@ from dnslb.model.caches import clear_caches
 from tests.churn.simulated import run_simulated_churn
 from tests.churn.workload import Churn
 
+ROUNDS_PER_HALF = 24
+"""A multiple of the workload's periods, so that both counts see the same moment of the churn."""
+_ROUND_S = 40
+"""The first half must outlast what the state remembers: withdrawals, for 11 minutes."""
 _CONTAINER_TYPES = (dict, list, set, frozenset, deque, tuple)
 _DEQUE_LENGTH_MAX = 1000
 """A deque with a limit up to this is bounded, and is not counted."""
 _SMALL_LIMITS = {
     "dnslb.control.history.load_recent_changes.RECENT_CHANGES_MAX": 20,
+    "dnslb.daemon.observe.event_log.EventLog.__init__.__defaults__": (50,),
     "dnslb.decide.status.change_history.FINISHED_CHANGES_MAX": 20,
     "dnslb.model.caches.SPARE_ENTRIES_MAX": 4,
     "dnslb.model.operator_commands.HISTORY_MAX": 8,
@@ -72,18 +77,18 @@ def _entry_count(container: dict | list | set | frozenset | deque | tuple) -> in
 
 
 def main() -> None:
-    member_count, round_count, round_s = map(int, sys.argv[1:])
+    member_count = int(sys.argv[1])
     samples = []
 
     def on_round(churn: Churn) -> None:
-        if churn.round in (round_count // 2, round_count):
+        if churn.round % ROUNDS_PER_HALF == 0:
             samples.append(count_retained())
 
     for target, limit in _SMALL_LIMITS.items():
         mock.patch(target, limit).start()
     with tempfile.TemporaryDirectory() as name:
         run_simulated_churn(
-            Path(name), member_count, round_count, round_s, interval_s=5, on_round=on_round
+            Path(name), member_count, 2 * ROUNDS_PER_HALF, _ROUND_S, interval_s=5, on_round=on_round
         )
     print(json.dumps(samples))
 
