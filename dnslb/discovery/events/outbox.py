@@ -120,9 +120,12 @@ class Outbox:
     def repeat_reports(self, label: str, now_s: float) -> None:
         """Report everything again, because the object is new, or its newest Event is obsolete."""
         for host in self._objects[label].hosts.values() if label in self._objects else ():
-            host.recorded.clear()
-            host.settled_s = max(host.settled_s, now_s + SETTLE_S)
-            self._schedule(label, host.settled_s)
+            self._repeat_host(label, host, now_s)
+
+    def _repeat_host(self, label: str, host: _Host, now_s: float) -> None:
+        host.recorded.clear()
+        host.settled_s = max(host.settled_s, now_s + SETTLE_S)
+        self._schedule(label, host.settled_s)
 
     @property
     def waiting_namespaces(self) -> Container[str]:
@@ -151,6 +154,12 @@ class Outbox:
         obj.refilled_s = max(obj.refilled_s, now_s) + OBJECT_INTERVAL_S
         for host_name in event.hosts:
             obj.hosts[host_name].recorded[event.report] = now_s
+        if not event.report.is_warning:
+            # Good news must not hide a warning about the whole object, or about another host. The
+            # delay keeps the two in order, because the time of an Event has only whole seconds.
+            for host in obj.hosts.values():
+                if any(report.is_warning for report in host.reports):
+                    self._repeat_host(event.label, host, now_s)
 
     def _due_event(self, label: str, now_s: float) -> DueEvent | None:
         obj = self._objects[label]

@@ -42,8 +42,10 @@ class NameLife:
         self.has_copy = False
         self.drained = set()
         self.in_dns = {IP_A}
-        # The addresses that have left DNS while failing, and have not returned.
+        # The addresses that have left DNS while failing since the last start, and not returned.
         self.withdrawn = set()
+        # Those of them that have been failing, declared and not drained ever since.
+        self.failed_over = set()
 
     @property
     def failing(self):
@@ -55,7 +57,9 @@ class NameLife:
             case "health":
                 self.platform.status_by_address[address] = self.random.choice([200, 200, 404, 503])
             case "restart":
+                self.withdrawn.clear()
                 self.platform.restart()
+                self.failed_over.clear()
             case "copy":
                 self.has_copy = not self.has_copy
             case "object" if self.object.error or not self.object.hosts:
@@ -82,6 +86,9 @@ class NameLife:
         before = self.in_dns
         self.in_dns = set(self.platform.sim.dns(WEB))
         self.withdrawn = (self.withdrawn | (before & self.failing)) - self.in_dns
+        self.failed_over = ((self.failed_over | before) & self.failing) - self.in_dns
+        if self.drained or not self.object.hosts:
+            self.failed_over.clear()
         return before != self.in_dns
 
     def assert_newest_event_is_true(self):
@@ -90,6 +97,8 @@ class NameLife:
         assert (reason in ("Released", "Ignored")) == (not self.object.hosts), text
         if reason == "Refused":
             assert self.object.error, text
+        if self.object.error:
+            assert reason in ("Refused", "CheckFailed", "FailedOver"), text
         if reason in ("Released", "Ignored", "Refused"):
             return
         assert addresses_after("DNS has|failed over to", text) == self.in_dns, text
@@ -102,6 +111,8 @@ class NameLife:
         assert self.drained or "drained" not in text
         if reason == "FailedOver":
             assert blamed & self.withdrawn, text
+        if self.failed_over and self.in_dns.isdisjoint(self.failing):
+            assert reason == "FailedOver", text
         if reason != "Pending":
             assert ("another namespace" in text) == self.has_copy, text
 
@@ -130,6 +141,34 @@ async def test_failure_of_a_standby_that_has_served_before_is_no_failover():
         platform.status_by_address = codes
         await platform.run(12)
         assert platform.newest_event().reason == reason
+
+
+async def test_new_leader_claims_no_failover_that_it_did_not_see():
+    platform = await published_platform()
+    platform.status_by_address = {IP_A: 503}
+    await platform.run(12)
+    assert platform.newest_event().reason == "FailedOver"
+    platform.restart()
+    await platform.run(12)
+    assert platform.newest_event().reason == "CheckFailed"
+    assert f"DNS has {IP_B}." in platform.newest_event().text
+
+
+@pytest.mark.parametrize("edit", [{"error": "it is malformed"}, {"hosts": (WEB, f"*.{WEB}")}])
+async def test_good_news_does_not_hide_a_refusal(edit):
+    platform = await published_platform()
+    (valid_object,) = platform.sources[0].objects
+    platform.sources[0].objects = [valid_object._replace(**edit)]
+    platform.restart()
+    await platform.run(12)
+    assert platform.newest_event().reason == "Refused"
+    for code, reason in [(503, "FailedOver"), (200, "Refused")]:
+        platform.status_by_address = {IP_A: code}
+        await platform.run(16)
+        assert platform.newest_event().reason == reason
+    platform.sources[0].objects = [valid_object]
+    await platform.run(8)
+    assert platform.newest_event().reason == "Published"
 
 
 async def test_address_that_waits_for_flap_damping_is_not_called_failing():

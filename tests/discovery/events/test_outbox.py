@@ -56,8 +56,10 @@ def test_only_a_problem_is_repeated_before_kubernetes_deletes_its_event():
     outbox.set_reports(WEB, "a", (FAILED,), 0)
     outbox.set_reports(WEB, "b", (PUBLISHED,), 0)
     assert len(drain(outbox, SETTLE_S)) == 2
-    assert drain(outbox, REPEAT_S) == []
-    assert [event.report for event in drain(outbox, REPEAT_S + SETTLE_S)] == [FAILED]
+    # The warning follows the good news once, so that it is the newest Event.
+    assert [event.report for event in drain(outbox, 2 * SETTLE_S)] == [FAILED]
+    assert drain(outbox, REPEAT_S + SETTLE_S) == []
+    assert [event.report for event in drain(outbox, REPEAT_S + 2 * SETTLE_S)] == [FAILED]
 
 
 def test_hosts_with_the_same_report_share_an_event():
