@@ -32,6 +32,8 @@ def alert_title(kind: str, severity: str) -> str:
         return "endpoint failure"
     if kind == Kind.UNSTABLE and severity == "critical":
         return "repeated outages"
+    if kind == Kind.RELEASED and severity == "critical":
+        return "reserved name is down"
     return entry_of(kind).title
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.alerts.recovery import may_still_be_true
 from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_titles import alert_title
 from dnslb.discovery.kubernetes.advice import SourceProblem, request_problem
 from dnslb.discovery.kubernetes.source_url import parse_url
 from dnslb.discovery.names.waiting_claims import CLAIMS_BYTES_MAX, claim_changes
@@ -92,6 +93,8 @@ async def test_reserved_name_that_is_claimed_pages_while_its_records_are_down(cl
     await platform.run(4)
     (page,) = platform.pages
     assert f"is down ({IP_B})" in page
+    (alert,) = (alert for alert in platform.sim.status.attention if alert.severity == "critical")
+    assert alert_title(alert.kind, alert.severity) == "reserved name is down"
     assert f"dnslbctl release {WEB}" in page
     assert platform.sim.dns(WEB) == (IP_B,)
 
