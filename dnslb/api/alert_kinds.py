@@ -194,7 +194,7 @@ class Kind(StrEnum):
         CRITICAL + WARNING + INFO, "name",
         "A name is no longer configured or declared, but its records are still in DNS. This is "
         "normally a warning, or a notice if `delete-after` will delete the records. It is "
-        "critical if the name is [moving to another "
+        "critical, with the title \"reserved name is down\", if the name is [moving to another "
         "namespace](../guides/discovered-names.md#move-a-host) and all of its published addresses "
         "are down.",
         "If the name was removed by mistake, restore it. Otherwise run `dnslbctl release NAME`, "
@@ -314,8 +314,9 @@ class Kind(StrEnum):
         "Fix the servers or their network.",
         causes=(OUTAGE,), topic="health")
     DEGRADED = Entry("degraded", "degraded", WARNING + INFO, "name",
-        "Some endpoints of a name are down, and others are healthy. This is a warning only if "
-        "fewer healthy endpoints remain than `warn-below` requires.",
+        "Some endpoints of a name are down, and others are healthy. This is a warning if fewer "
+        "healthy endpoints remain than `warn-below` requires. It is also a warning if no endpoint "
+        "is healthy, but DNS has only removed addresses that still pass their checks.",
         "Fix the servers.",
         causes=(OUTAGE, NO_QUORUM_OF_AGENTS, AGENT_SUSPECT, DISAGREEMENTS), topic="health",
         notice="summary")

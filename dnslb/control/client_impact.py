@@ -40,15 +40,23 @@ def _alert_subjects(status: Status, kind: Kind) -> list[str]:
     return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
+def _has_no_healthy_server(lb: LoadBalancerView) -> bool:
+    if lb.state != "down":
+        return False
+    return lb.is_unserved or set(lb.passing_removed).isdisjoint(lb.published or ())
+
+
 def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     lbs = status.loadbalancers
-    down_names = [lb.name for lb in _in_service(status) if lb.state == "down"]
+    down_names = [lb.name for lb in _in_service(status) if _has_no_healthy_server(lb)]
     released = (alert for alert in status.attention if alert.kind == Kind.RELEASED)
     down_names += (alert.subject for alert in released if alert.facts and alert.facts.failed)
     if down_names:
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     failures = [
-        (o["name"], o["addresses"]) for o in failed_in_dns["of"] if lbs[o["name"]].state != "down"
+        (failure["name"], failure["addresses"])
+        for failure in failed_in_dns["of"]
+        if not _has_no_healthy_server(lbs[failure["name"]])
     ]
     if not failed_in_dns["names"]:
         # Only the watchdog counts addresses that were removed or have never passed their check.

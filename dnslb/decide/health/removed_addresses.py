@@ -134,6 +134,11 @@ class RemovedAddressTracker:
                 self.due_mono = min(self.due_mono, due_mono)
         self.failed = failed_addresses
 
+    @property
+    def unproven_failures(self) -> set[str]:
+        """The ``failed`` addresses against which there is only a borrowed check."""
+        return set(self.failed).difference(self._last_sources, self._bad_addrs)
+
     def dropped_addresses(
         self, lb: LoadBalancer, owned: Collection[str], empty_sources: Collection[str]
     ) -> frozenset[str]:

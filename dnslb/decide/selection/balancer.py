@@ -17,7 +17,13 @@ from dnslb.decide.selection.candidates import AddressStates, resolve_address_sta
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.first_publication import FirstPublication, wait_for_primary
-from dnslb.decide.selection.history import Failback, RecoveryTracker, Replacements, missing_sources
+from dnslb.decide.selection.history import (
+    Failback,
+    RecoveryTracker,
+    Replacements,
+    missing_sources,
+    withdrawn_before_outage,
+)
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
 from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed_addresses
 from dnslb.decide.selection.result import DesiredAddresses
@@ -111,6 +117,14 @@ class Balancer:
         return self._replacements.failed_addresses
 
     @property
+    def passing_removed(self) -> tuple[str, ...]:
+        """The addresses that are no longer listed, but are still selected and pass their checks."""
+        passing_addrs = self._replacements.passing_addresses
+        return (
+            tuple(a for a in self.choice.addresses if a in passing_addrs) if passing_addrs else ()
+        )
+
+    @property
     def passing_addresses(self) -> frozenset[str]:
         """The healthy addresses that pass all of their current checks."""
         states = zip(self.lb.endpoints, self.health.states, strict=True)
@@ -193,7 +207,7 @@ class Balancer:
 
         self.overrides.forget_standbys(self.healthy, selection.addresses)
         is_overdue = self._replacements.is_overdue(selection.awaited_addresses, context)
-        overall_state = self._overall_state(states.candidates)
+        overall_state = self._overall_state(states.candidates, context.dns_addrs or ())
         is_initializing = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.next_evaluation_mono = context.due_mono if context.due_mono < math.inf else None
         return EvaluationResult(inputs, states, changes, overall_state, is_initializing, is_overdue)
@@ -248,8 +262,12 @@ class Balancer:
         recovery = self._outage_recovery
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
-        elif self.dampers and not self.unknown:
-            withdrawn_s_by_address = recovery.on_all_down(self.lb.name, context)
+        elif self.unknown:
+            # Unknown health, as after a restart, does not end a total outage.
+            history = history._replace(withdrawn_s=withdrawn_before_outage(self.lb.name, context))
+        elif self.dampers:
+            recovery.on_all_down(self.lb.name, context)
+            withdrawn_s_by_address = withdrawn_before_outage(self.lb.name, context)
             for address in self.health.unverified_role_addresses:
                 withdrawn_s_by_address.pop(address, None)
             history = history._replace(withdrawn_s=withdrawn_s_by_address)
@@ -261,10 +279,16 @@ class Balancer:
         tiers = {c.address: c.priority for c in unknowns if self.dampers[c.address].settled is None}
         return tiers | missing_sources(self.lb)
 
-    def _overall_state(self, candidates: Sequence[AddressCandidate]) -> LoadBalancerState:
+    def _overall_state(
+        self, candidates: Sequence[AddressCandidate], dns_addrs: Sequence[str]
+    ) -> LoadBalancerState:
         """Return the state of the load balancer as a whole, ignoring drained addresses."""
         if not self.healthy:
-            return "unknown" if self.unknown or not candidates else "down"
+            if self.unknown or not candidates:
+                return "unknown"
+            # Clients notice nothing while they get only removed addresses that still work.
+            is_working = {*dns_addrs, *self.choice.addresses}.issubset(self.passing_removed)
+            return "degraded" if dns_addrs and is_working and not self.dns_issue else "down"
         # The clients of a CNAME get only the selected target, so its health alone can be decisive.
         is_target_unknown = self.lb.policy.is_cname and self.unknown & set(self.choice.addresses)
         if self.dns_issue or is_target_unknown:

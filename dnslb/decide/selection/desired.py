@@ -107,7 +107,7 @@ def fail_static(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 
     Addresses that are drained or forced down are withdrawn, unless no address would be left.
     """
-    kept_addresses = _without_excluded(lb, _current_addresses(lb))
+    kept_addresses = _kept_addresses(lb)
     return DesiredAddresses(kept_addresses, "unknown").because(Why.FAIL_STATIC, kept_addresses)
 
 
@@ -153,12 +153,7 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
             return DesiredAddresses((), "none").because(Why.ALL_DOWN_POLICY)
         case "fallback" if lb.policy.fallback:
             return DesiredAddresses(lb.policy.fallback, "fallback").because(Why.ALL_DOWN_POLICY)
-    current_records = _current_addresses(lb)
-    if all(address in lb.history.withdrawn_s for address in current_records):
-        # These are in DNS only because they were republished. Keep the removed addresses too, since
-        # one of them may be the only address that still works.
-        current_records = tuple(dict.fromkeys((*current_records, *lb.history.removed_addrs)))
-    kept_addresses = _without_excluded(lb, current_records)
+    kept_addresses = _kept_addresses(lb)
     return DesiredAddresses(kept_addresses, "keep").because(Why.ALL_DOWN_POLICY, kept_addresses)
 
 
@@ -227,6 +222,18 @@ def size_limit(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses
     addresses = tuple(a for a in choice.addresses if a not in excess_addresses)
     choice = choice._replace(addresses=addresses)
     return choice.because(Why.SIZE_LIMIT, excess_addresses) if excess_addresses else choice
+
+
+def _kept_addresses(lb: SelectionInput) -> tuple[str, ...]:
+    """Return the addresses that stay in DNS while none is known to be healthy."""
+    addresses = _current_addresses(lb)
+    history = lb.history
+    if all(address in history.withdrawn_s for address in addresses):
+        # These are in DNS only because they were republished. Keep the removed addresses too, since
+        # one of them may be the only address that still works, even if it fails their check.
+        removed_addrs = (*history.removed_addrs, *history.doubtful_addrs)
+        addresses = tuple(dict.fromkeys((*addresses, *removed_addrs)))
+    return _without_excluded(lb, addresses)
 
 
 def _current_addresses(lb: SelectionInput) -> tuple[str, ...]:

@@ -31,12 +31,10 @@ class RecoveryTracker:
         """The addresses that were published or desired when the grace period began."""
         self._is_in_grace = False
 
-    def on_all_down(self, name: str, context: EvaluationContext) -> dict[str, float]:
-        """Begin or continue a total outage, and return `AddressHistory.withdrawn_s`."""
+    def on_all_down(self, name: str, context: EvaluationContext) -> None:
+        """Begin or continue a total outage."""
         self._is_in_grace = False
-        began_mono = context.outages.begin_total_outage(name, context.now.mono)
-        mono_by_addr = failures.addresses if (failures := context.outages.failures_of(name)) else {}
-        return {address: max(0.0, began_mono - mono) for address, mono in mono_by_addr.items()}
+        context.outages.begin_total_outage(name, context.now.mono)
 
     def on_some_healthy(
         self,
@@ -171,12 +169,15 @@ class Replacements:
         owned_addresses = [a for a in removed_addrs if a in context.owned_ips]
         dropped_ips = removals.dropped_addresses(lb, owned_addresses, context.empty_sources)
         awaits_sources = not dampers or set(removed_addrs).difference(removals.failed, dropped_ips)
+        has_working_address = not set(removed_addrs).isdisjoint(removals.up_ips)
+        doubtful_addrs = () if has_working_address else removals.unproven_failures
         return AddressHistory(
             removed_addrs=tuple(a for a in owned_addresses if a not in removals.failed),
             new_addresses={a for a in self._new_ips if dampers[a].settled is None},
             missing_sources=missing_sources(lb) if awaits_sources else {},
             dropped_addresses=dropped_ips,
-            failed_addrs=() if set(removed_addrs).isdisjoint(removals.up_ips) else removals.failed,
+            failed_addrs=removals.failed if has_working_address else (),
+            doubtful_addrs=tuple(a for a in owned_addresses if a in doubtful_addrs),
         )
 
     @property
@@ -184,12 +185,25 @@ class Replacements:
         """The removed addresses that have failed or are drained, as of the last `update`."""
         return self._removed_addresses.failed if self._removed_addresses else ()
 
+    @property
+    def passing_addresses(self) -> Collection[str]:
+        """The removed addresses that pass their checks, as of the last `update`."""
+        return self._removed_addresses.up_ips if self._removed_addresses else ()
+
     def is_overdue(self, awaited_addresses: Collection[str], context: EvaluationContext) -> bool:
         """Time the wait for the replacement addresses, and return whether it is too long."""
         overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)
         self._overdue_mono = overdue_mono if awaited_addresses else math.inf
         context.schedule_evaluation(self._overdue_mono)
         return context.now.mono >= self._overdue_mono
+
+
+def withdrawn_before_outage(name: str, context: EvaluationContext) -> dict[str, float]:
+    """Return `AddressHistory.withdrawn_s`."""
+    failures = context.outages.failures_of(name)
+    if failures is None or (began_mono := failures.outage_mono) is None:
+        return {}
+    return {address: max(0.0, began_mono - mono) for address, mono in failures.addresses.items()}
 
 
 def missing_sources(lb: LoadBalancer) -> dict[str, int]:

@@ -49,7 +49,8 @@ class AddressHistory(NamedTuple):
 
     withdrawn_s: Mapping[str, float] = {}
     """For each address that was withdrawn as unhealthy and has not recovered, how many seconds
-    before the current total outage it was withdrawn. Empty unless all addresses are down.
+    before the current total outage it was withdrawn. Empty without a total outage, and once an
+    address is healthy.
     """
     grace_ips: Collection[str] = ()
     """During the grace period after a total outage, the addresses that were in DNS at its end."""
@@ -69,6 +70,8 @@ class AddressHistory(NamedTuple):
     """The addresses in ``removed_addrs`` that do not wait for ``missing_sources``."""
     failed_addrs: Collection[str] = ()
     """The addresses that are no longer configured and have failed, while another one is healthy."""
+    doubtful_addrs: tuple[str, ...] = ()
+    """The addresses that would be in ``removed_addrs``, but fail a check that may not suit them."""
     is_published_early: bool = False
     """Whether `publish-before-healthy` applies now, to a name that has never been healthy."""
 

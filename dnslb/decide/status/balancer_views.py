@@ -153,6 +153,7 @@ class BalancerPresenter:
             down_addresses=tuple(failures),
             down_since=health.down_since_by_address(context.failures) if context.failures else {},
             removed_down_since=health.removed_down_since(context.failures) if lb.removed else {},
+            passing_removed=balancer.passing_removed,
             failing_since=failing_since(context.failures),
             failure=_describe_failure(health, failures[0].address, votes) if failures else "",
             overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),

@@ -324,8 +324,10 @@ class LoadBalancerView:
     """
     removed_down_since: Mapping[str, float] = field(default_factory=dict)
     """The same for the addresses that are no longer listed, but still checked."""
+    passing_removed: tuple[str, ...] = ()
+    """The addresses in ``desired`` that are no longer listed, but pass their checks."""
     failing_since: Mapping[str, float] = field(default_factory=dict)
-    """The same for every address with a majority against it, even one that has never passed."""
+    """Like ``down_since``, but for every address with a majority against it, even a new one."""
     ttl_min: int = 0
     """The zone's minimum TTL, as reported by the provider or shown by a write; 0 if unknown."""
     owned_ttl: int | None = None

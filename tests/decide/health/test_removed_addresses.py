@@ -261,3 +261,20 @@ def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None
     sim.wait(15)
     sim.state = StoredState(checkpoint=sim.state.checkpoint)
     assert restart_controller(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)
+
+
+@pytest.mark.parametrize("votes", [{IP_A: "unknown", IP_B: "up"}, {IP_A: "down", IP_B: "down"}])
+def test_restart_keeps_a_removed_address_beside_a_republished_one(votes: dict[str, str]) -> None:
+    old_sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
+    old_sim.vote_all({IP_A: "down"})
+    old_sim.wait(30)
+    reload(old_sim, make_balancer(WWW, IP_A))
+    old_sim.wait(30)
+    assert old_sim.dns(WWW) == (IP_A, IP_B)
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
+    sim.vote_all(votes)
+    sim.wait(60)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    sim.vote_all({IP_A: "up"})
+    sim.wait(60)
+    assert sim.dns(WWW) == (IP_A,)

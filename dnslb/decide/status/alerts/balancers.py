@@ -89,10 +89,8 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
         severity: Severity = "info" if view.awaits_new_addresses else "warning"
         yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why_command)
     elif view.state == "degraded":
-        text = f"{name} is degraded: {view.living} of {view.total} endpoints healthy"
-        if isinstance(healthy_min := settings.warn_below, float):
-            healthy_min = share_of(healthy_min, view.total)
-        severity = "warning" if 0 < view.down_count > view.total - healthy_min else "info"
+        severity, detail = _describe_degraded(view, settings)
+        text = f"{name} is degraded: {detail}"
         yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why_command)
     if families_text := " and ".join(view.down_families):
         effect = "" if view.published is None else f", so it has no {families_text} record in DNS"
@@ -115,6 +113,16 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
             "majority), so DNS is unchanged"
         )
         yield StatusAlert.new("info", Kind.DISAGREEMENT, name, text, why_command)
+
+
+def _describe_degraded(view: LoadBalancerView, settings: Settings) -> tuple[Severity, str]:
+    """Return how serious the state of a degraded name is, and why."""
+    if not view.living:
+        return "warning", f"{view.sentence}. Every address in DNS still passes its check"
+    if isinstance(healthy_min := settings.warn_below, float):
+        healthy_min = share_of(healthy_min, view.total)
+    severity: Severity = "warning" if 0 < view.down_count > view.total - healthy_min else "info"
+    return severity, f"{view.living} of {view.total} endpoints healthy"
 
 
 def _describe_all_down(view: LoadBalancerView) -> str:
