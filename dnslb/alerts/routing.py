@@ -1,12 +1,15 @@
 """Decides which problems an instance reports itself, and which it leaves to the leader. No I/O.
 
-An instance's own log takes these problems, each with its consequences:
+A *problem* is a firing alert. Its ``root`` is the alert that ultimately causes it, of which it is
+a *consequence*; a root cause is its own root. An instance's own log takes these problems, each with
+its consequences:
 
 1. Those that only this instance knows of, or that may mean that there is no leader.
-2. A critical `failover-blocked` or `all-down` while there is no lasting leader, that is, while none
-   has lasted 15 s during the last 20 s. Every member then *stands in*, also one that briefly leads.
-   It does not if an incident of the cluster has the problem, or a critical alert about the lease
-   already names the obstacle.
+2. A critical `failover-blocked` or `all-down` while there is no lasting leader. There is one while
+   a tenure of at least 15 s continues, or ended less than 20 s ago; the watchdog computes this in
+   `LeadershipHistory.is_attended`. Without one, every member *stands in*, also one that briefly
+   leads. It does not if an incident of the cluster has the problem, or a critical alert about the
+   lease already names the obstacle.
 3. The critical ones that it has already.
 
 All others belong to the cluster's log, so a follower does not report them.
@@ -69,7 +72,9 @@ class ProblemRouter:
         keys.update(_critical_keys(known.own).intersection(problems))
         roots = {key for key in keys if problems[key].root == key}
         keys.update(key for key, problem in problems.items() if problem.root in roots)
-        return keys - (_critical_keys(known.cluster_only) - roots)
+        # Likewise, a consequence that an incident of the cluster already has stays there.
+        cluster_consequences = _critical_keys(known.cluster_only) - roots
+        return keys - cluster_consequences
 
     def own_incident_id(self, kind: str) -> str:
         """Return the shared id for a new incident of the own log, or "" if it needs none."""

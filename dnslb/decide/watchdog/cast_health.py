@@ -53,7 +53,11 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
             health.failing_ips.append(address)
         if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
             continue
-        if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
+        if priority is None:
+            is_unknown = address in lb.visits.unseen
+        else:
+            is_unknown = UNKNOWN in by_priority[priority]
+        if is_unknown:
             health.unknown_ips.append(address)
             continue
         health.known += 1

@@ -49,6 +49,7 @@ class AllDownTimer:
     """Runs while the provider has only failed addresses, whether or not there is an alternative.
 
     Nothing pauses it, and publishing another failed address as a last resort does not restart it.
+    It is the safety net for the `all-down` alert, so it raises nothing while that one fires.
     """
 
     def __init__(self) -> None:

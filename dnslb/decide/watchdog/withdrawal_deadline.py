@@ -23,7 +23,7 @@ class WithdrawalDeadline:
     first_due_mono: float = math.inf
     """When the stopwatch first ran, or will run."""
     is_late: bool = False
-    """Whether the alert is firing. A wait that starts later is no excuse."""
+    """Whether the deadline has passed. A wait that starts later is no excuse."""
     is_continued: bool = False
     """Whether it has run without a pause since another process stored it."""
     unwatched_s: float = 0.0
