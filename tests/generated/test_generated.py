@@ -25,8 +25,8 @@ from tests.programs import require_program
 TEST_DIR = Path(__file__).parent
 DEFAULT_SEEDS = (7, 8, 11, 23, 37)
 """Cheap ones, which together have every provider and every election."""
-SLOW_SEEDS = [seed for seed in range(1, 41) if seed not in DEFAULT_SEEDS]
-LONG_SEEDS = range(41, 121)
+LONG_SEEDS = (34, *range(40, 121))
+SLOW_SEEDS = [seed for seed in range(1, 40) if seed not in (*DEFAULT_SEEDS, *LONG_SEEDS)]
 SEEDS_PER_TEST = 5
 ORACLE_MODULES = (
     "oracle",
