@@ -69,7 +69,9 @@ class Kind(StrEnum):
     RAFT_COPY = Entry("raft-copy", "cloned member", CRITICAL + WARNING, "host",
         "A process is running on an outdated copy of a member's state directory, such as a cloned "
         "machine or a restored backup.",
-        "Stop the copy. **Do not run `remove-server`**, which would remove the real member.")
+        "Stop the copy, and run the member on its original directory. **Do not run "
+        "`remove-server`** while that directory is usable, because that would remove the real "
+        "member.")
     RAFT_CLOCK = Entry("raft-clock", "member clocks differ", WARNING, "host",
         "The clocks of two members differ by more than 10 s. After a leader change, a drain or "
         "pause can therefore expire early or late.",
@@ -85,12 +87,15 @@ class Kind(StrEnum):
         "member](../guides/high-availability.md#the-leader-cannot-reach-a-provider).",
         "Check that member's route, firewall and credentials.")
     MEMBER_UNREADY = Entry("member-unready", "member not ready to lead", WARNING, "host",
-        "If this member became the leader, it could not send notifications or update DNS. It "
-        "lacks a script, the `[notify]` table, or write access to a zone.",
-        "Fix the cause on that member, and reload it.")
+        "If this member became the leader, it could not send notifications or update DNS. The "
+        "member lacks a `[notify]` receiver, write access to a zone, or a program or file that "
+        "its configuration needs, such as the notification command or `exec-command`.",
+        "On that member, add what the alert names. Then run `dnslbctl reload` there, or restart "
+        "dnslb if the alert says so.")
     CERTIFICATE_ENDS = Entry("certificate-ends", "certificate expiry", CRITICAL + WARNING, "host",
         "A member's own certificate expires soon, has expired, or is not valid yet.",
-        "Run `dnslb cluster renew ID` in the directory where you created the cluster.",
+        "Run `dnslb cluster renew ID` on your workstation, in the [cluster's "
+        "directory](../guides/high-availability.md#manage-hosts).",
         steps="renew-certificate")
     CERTIFICATE_NOT_IN_FORCE = Entry("certificate-not-in-force",
         "certificate not in use", WARNING, "host",
@@ -105,8 +110,7 @@ class Kind(StrEnum):
         stops_failover=True)
     KUBERNETES = Entry("kubernetes", "Lease inaccessible", CRITICAL, "all",
         "This replica cannot read or write the Lease.",
-        "Check the API server, and the "
-        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
+        "Fix the error that the alert quotes.",
         stops_failover=True)
     KUBERNETES_WATCH = Entry("kubernetes-watch", "Lease watch failed", WARNING, "other",
         "This replica cannot watch the Lease and polls it instead, so it would take over more "
@@ -115,8 +119,7 @@ class Kind(StrEnum):
     KUBERNETES_STATE = Entry("kubernetes-state", "state ConfigMap problem",
         CRITICAL + WARNING, "other",
         "dnslb cannot read, watch or write the ConfigMap that stores its state.",
-        "Check the API server, the namespace's quotas, and the "
-        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
+        "Fix the error that the alert quotes.",
         stops_failover=True)
     KUBERNETES_STATE_LOST = Entry("kubernetes-state-lost", "stored state lost", WARNING, "other",
         "The ConfigMap was missing or empty when a new leader took over, so the earlier drains, "
@@ -125,8 +128,7 @@ class Kind(StrEnum):
     LEASE_STATE = Entry("lease-state", "leader cannot update DNS", CRITICAL, "all",
         "This replica holds the Lease, but cannot claim the ConfigMap that stores dnslb's state, "
         "so it does not update DNS.",
-        "Check the ConfigMap, and the "
-        "[permissions](../install/kubernetes.md#settings-and-permissions) of dnslb's Role.",
+        "Fix the error that the alert quotes.",
         stops_failover=True)
     LEASE_STUCK = Entry("lease-stuck", "Lease stuck", CRITICAL, "all",
         "No replica can acquire the Lease.",
@@ -234,7 +236,7 @@ class Kind(StrEnum):
         stops_failover=True, steps="restart-agent")
     GATE_CLOSED = Entry("gate-closed", "failover blocked", CRITICAL, "all",
         "After it starts or stalls, dnslb writes nothing until most agents have completed a round "
-        "of checks. It has been waiting for more than 30 s.",
+        "of checks. dnslb has been waiting for more than 30 s.",
         "Check the agents' logs and CPU load.",
         stops_failover=True)
     AGENT_REFUSED = Entry("agent-refused", "agent rejected", WARNING + INFO, "host",
@@ -398,7 +400,7 @@ class Kind(StrEnum):
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
         "So many addresses failed at once that withdrawing them all exceeds [the guard's "
         "limit](../concepts.md#the-guard), or a discovery source suddenly lost most of its "
-        "addresses. They stay in DNS until you decide.",
+        "addresses. The addresses beyond the limit stay in DNS until you decide.",
         "If the servers really are down, run `dnslbctl approve --withdrawals all`, or `dnslbctl "
         "approve ID` for one change.",
         causes=(OUTAGE,), stops_failover=True, event="held", needs_approval=True)
@@ -552,12 +554,14 @@ class Kind(StrEnum):
         "Find and stop the other writer.")
     BROKEN_ZONE_FILE = Entry("broken-zone-file", "invalid zone file", CRITICAL + WARNING, "zone",
         "A zone file has an error, so name servers cannot load it.",
-        "Fix the file, then reload the zone. **Do not restart the name server** until then.",
+        "Correct the line that the alert or `named-checkzone` reports. Then [reload the "
+        "zone](../providers/zone-files.md#reloading), for example with `rndc reload ZONE`. **Do "
+        "not restart the name server** until the file is valid.",
         stops_failover=True)
     RELOAD_FAILED = Entry("reload-failed", "zone reload failed", CRITICAL, "provider",
         "dnslb wrote a zone file, but `file-reload-command` fails, so the name server has not "
         "loaded it.",
-        "Run the command as the dnslb user, and fix its error.",
+        "Run `file-reload-command` yourself as the dnslb user, and fix the error that it prints.",
         stops_failover=True)
     NOT_LOADED = Entry("not-loaded", "zone file not loaded", CRITICAL, "zone",
         "A name server did not load a zone file after dnslb added a name, removed one or changed "
@@ -598,8 +602,8 @@ class Kind(StrEnum):
         "A name server keeps returning a wrong answer for a [steered "
         "name](../guides/weights-and-geo.md): an error, no records, or records that do not come "
         "from its pools.",
-        "If only one name server is wrong, fix that server. Otherwise restore the record with "
-        "`dnslb steer apply --config FILE`, or manually if you maintain it yourself.",
+        "If all name servers are wrong, restore the record with `dnslb steer apply --config "
+        "FILE`, or manually if you maintain the record yourself.",
         may_affect_clients=True, is_shared=True)
     DEAD_HINT = Entry("dead-hint", "failed address in HTTPS record", WARNING, "name",
         "An [HTTPS record](../providers/README.md#addresses-in-https-records) points browsers to "
@@ -615,7 +619,8 @@ class Kind(StrEnum):
     PASSWORD_EXPIRY = Entry("password-expiry", "provider password expiry",
         CRITICAL + WARNING, "provider",
         "The AutoDNS password expires soon.",
-        "Change the password at AutoDNS, and then in dnslb's configuration.")
+        "Change the password at AutoDNS, and immediately afterwards on every dnslb instance, "
+        "because nothing fails over in between.")
     PROVIDER_CAVEAT = Entry("provider-caveat", "provider caveat", WARNING + INFO, "provider",
         "An octoDNS class has an [unreviewed version](../providers/octodns.md#other-versions), or "
         "your names exceed a [quota](../providers/octodns.md#other-services) of its service.",
