@@ -80,7 +80,8 @@ def _dispatch(cmdline: Invocation) -> int:
     from dnslbctl.connection.session import CommandSession  # noqa: PLC0415
     from dnslbctl.text import output  # noqa: PLC0415 - help and usage need neither
 
-    if cmdline.has("--lb") and cmdline.command not in cli.LB_COMMANDS:
+    uses_lb = cmdline.command in cli.LB_COMMANDS or cmdline.has("--withdrawals")
+    if cmdline.has("--lb") and not uses_lb:
         sys.stderr.write(f"dnslbctl: warning: {cmdline.command or 'console'} ignores --lb\n")
     try:
         handler = commands.HANDLERS[cmdline.command] if cmdline.command else commands.run_console

@@ -343,7 +343,7 @@ _EXCLUSIVE_OPTIONS = (
 )
 _DNSLB_COMMANDS = (
     *("adopt", "agent", "check", "cluster", "demo", "fence", "init", "notify", "plan", "replay"),
-    *("run", "simulate"),
+    *("run", "simulate", "steer"),
 )
 """Commands that only `dnslb` has, which users may try with `dnslbctl`."""
 REMOTE_OPTIONS = ("--address", "--leader", "--ca", "--crt", "--key")
@@ -378,7 +378,7 @@ LB_COMMANDS = (
     "clear",
     "undrain",
 )
-"""The commands that use `--lb`; the others accept and ignore it."""
+"""The commands that use `--lb`, as `approve --withdrawals` does; the others ignore it."""
 DELEGATED_COMMANDS = ("config", "pki")
 """Commands that are passed on to `dnslb` with their arguments unparsed."""
 

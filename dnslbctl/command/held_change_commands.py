@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.text import describe_obsolete_ids
 from dnslbctl.cli import WITHDRAWALS_HINT
-from dnslbctl.client import Denied, Failed, Refused
+from dnslbctl.client import Denied, Failed, Refused, query
 from dnslbctl.command import prompt
 from dnslbctl.command.command_request import send_command, show_reply
 from dnslbctl.connection.session import CommandSession
@@ -109,6 +109,9 @@ def _select_withdrawals(session: CommandSession) -> list[messages.Change]:
     changes = _fetch_held_changes(session)
     if any("hold" not in change for change in changes):
         raise Refused("--withdrawals needs a leader newer than 0.6.0; approve the changes by id")
+    if (lb := session.call.options.get("--lb")) is not None:
+        names = {e["lb"] for e in session.command_client().get("/endpoints" + query(lb=lb)).value}
+        changes = [change for change in changes if change["name"] in names]
     addresses = None if "all" in subjects else _resolve_servers(session, subjects)
     withdrawals = held_withdrawals(changes, addresses)
     selection = [*filter(allows_bulk_approval, withdrawals)]
@@ -119,6 +122,7 @@ def _select_withdrawals(session: CommandSession) -> list[messages.Change]:
         )
     if not selection:
         scope = "" if addresses is None else f" of {', '.join(subjects)}"
+        scope += "" if lb is None else f" in {lb}"
         raise Refused(f"there is no held withdrawal{scope} to approve; see dnslbctl changes")
     return selection
 

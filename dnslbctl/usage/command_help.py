@@ -140,7 +140,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "dnslbctl changes lists the IDs. An approval covers exactly the change that was shown. "
             "For a manual failback, you can give an endpoint, name or site instead of an ID. "
             "With --withdrawals, it shows what will change and asks, or needs --yes; that never "
-            "covers an adoption, a deletion or a rejected change."
+            "covers an adoption, a deletion or a rejected change, and --lb limits it to one name."
         ),
         "approve 5f1c9a02",
         "approve --withdrawals 192.0.2.7",
