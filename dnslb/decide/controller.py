@@ -523,6 +523,7 @@ class Controller:
             self._on_state_replaced(now)
         if result is not None:
             self._balancers.evaluate_soon(result.accepted_command.lbs)
+            self._status_builder.note_command(result.accepted_command.lbs)
             self._finish_command(result, now)
 
     # ---------------------------------------------------------- configuration, state and lease

@@ -59,6 +59,8 @@ def is_settled(
     if command.kind == "release" and command.delete:
         pending_names = [name for name in reply.lbs if name in status.released_names]
         return all(deletion_blocker(status, name) for name in pending_names)
+    if not status.outdated_names.isdisjoint(reply.lbs):
+        return False
     if command.kind == "clear" and any(
         e.verdict.state == "up" and (e.settles_wall or math.inf) < since_wall + timeout_s
         for e in endpoints_awaiting_recovery(status, reply)

@@ -238,6 +238,7 @@ class DaemonOperations:
 
         The other members check them as soon as they learn that the override has ended.
         """
+        await self.status.wait_value(lambda status: status.outdated_names.isdisjoint(reply.lbs))
         status = self.status.value
         monitors = [e.endpoint.monitor for e in endpoints_awaiting_recovery(status, reply)]
         max_timeout_s = max((m.timeout_s for m in monitors if len(status.agents) > 1), default=0.0)

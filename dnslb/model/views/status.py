@@ -627,6 +627,8 @@ class Status:
     """When this member of a cluster last had a leader. The daemon adds it."""
     steered: Mapping[str, SteeredView] = field(default_factory=dict)
     """The steered names, which the daemon adds."""
+    outdated_names: frozenset[str] = frozenset()
+    """The load balancers whose views predate a command, because many take several passes."""
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

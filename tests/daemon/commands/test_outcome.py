@@ -15,10 +15,11 @@ from dnslb.daemon.commands.outcome import (
     is_sync_clean,
     published_addresses,
 )
-from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.decide.events_and_actions import PublishStatus, RespondToCommand
 from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import ChangeView, Status, StatusAlert, ZoneView
+from tests.decide.controller_sim import make_balancer
 from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, settle, start, with_sites
 from tests.doubles.operations import (
     NOW_WALL,
@@ -434,3 +435,22 @@ def test_same_result_in_many_names_is_one_line() -> None:
     command = Command("drain", (IP_A,), "kim")
     (line,) = describe_result(dict.fromkeys(names, (IP_A,)), status, command, reply)
     assert line == f"{IP_A} was withdrawn from DNS for {', '.join(names[:3])} and 17 more"
+
+
+def test_override_command_settles_only_when_all_names_show_it(monkeypatch) -> None:
+    monkeypatch.setattr("dnslb.decide.selection.balancer_set._ENDPOINTS_PER_PASS_MAX", 1)
+    lbs = (make_balancer(f"n{index}.example.org", IP_1, IP_2, IP_3) for index in range(4))
+    sim = settle(start(*lbs), IP_1)
+    execute = sim._execute
+    actions = []
+    monkeypatch.setattr(sim, "_execute", lambda action: actions.append(action) or execute(action))
+    for kind in ("drain", "clear"):
+        actions.clear()
+        reply = sim.command(kind, IP_1)
+        sim.wait(2)
+        later_actions = actions[actions.index(reply) :]
+        statuses = [a.status for a in later_actions if isinstance(a, PublishStatus)]
+        command = Command(kind, (IP_1,), "kim")
+        status = next(s for s in statuses if is_settled(s, command, reply, sim.now.wall))
+        overridden = [lb.endpoints[0].override is not None for lb in status.loadbalancers.values()]
+        assert overridden == [kind == "drain"] * 4
