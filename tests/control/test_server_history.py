@@ -59,6 +59,21 @@ def test_failure_while_drained_is_maintenance():
     assert set(row["timeline"]) == {"u", "m"}
 
 
+def test_outage_lasts_through_a_drain_without_a_recovery():
+    (row,) = server_availability([record("a", (0, "up"), (10, "down"), drains=[(20, 50)])], 100)
+    assert (row["outages"], row["down_seconds"], row["maintenance_seconds"]) == (1, 60, 30)
+    assert row["recent_outages"] == [{"since": to_time(10), "ended_at": None}]
+
+
+def test_recovery_during_a_drain_separates_two_outages():
+    records = [record("a", (10, "down"), (30, "up"), (40, "down"), drains=[(20, 50)])]
+    (row,) = server_availability(records, 100)
+    assert row["recent_outages"] == [
+        {"since": to_time(50), "ended_at": None},
+        {"since": to_time(10), "ended_at": to_time(20)},
+    ]
+
+
 def test_outage_lasts_through_unknown_health():
     records = [record("a", (0, "up"), (10, "down"), (20, "unknown"), (30, "down"))]
     (row,) = server_availability(records, 100)

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import groupby, pairwise
 from operator import itemgetter
+from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
@@ -19,7 +20,18 @@ RECENT_OUTAGES_MAX = 10
 _LETTERS = {"down": "d", "partly-down": "p", "maintenance": "m", "up": "u"}
 _LETTERS_WORST_FIRST = "dpmu?"
 
-_Transition = tuple[float, str | None]
+
+class _Transition(NamedTuple):
+    wall: float
+    state: str | None
+    is_passing: bool = False
+    """Whether any check passes, even if its endpoint is drained."""
+
+
+class _Outage(NamedTuple):
+    start_wall: float
+    end_wall: float | None
+    down_s: float
 
 
 def server_availability(
@@ -46,6 +58,7 @@ def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition
     health: list[str | None] = [None] * len(records)
     is_drained = [False] * len(records)
     counts: Counter[str | None] = Counter()
+    passing_count = 0
 
     def condition(index: int) -> str | None:
         return "maintenance" if is_drained[index] and health[index] else health[index]
@@ -56,30 +69,28 @@ def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition
             if isinstance(value, bool):
                 is_drained[index] = value
             else:
+                passing_count += (value == "up") - (health[index] == "up")
                 health[index] = value
             counts[condition(index)] += 1
         state = next((s for s in ("down", "up", "maintenance", "unknown") if counts[s]), None)
-        yield wall, "partly-down" if counts["down"] and counts["up"] else state
+        state = "partly-down" if counts["down"] and counts["up"] else state
+        yield _Transition(wall, state, passing_count > 0)
 
 
 def _summarize(
     records: Sequence[HealthRecord], start_wall: float, until_wall: float
 ) -> messages.ServerAvailability:
     seconds = dict.fromkeys((*_LETTERS, "unknown"), 0.0)
-    outages_s: list[float] = []
-    is_in_outage = False
     timeline = ["?"] * TIMELINE_SLICES
     slice_s = (until_wall - start_wall) / TIMELINE_SLICES
-    transitions = [step for step in _server_transitions(records) if step[0] < until_wall]
-    for (from_wall, state), (to_wall, _) in pairwise([*transitions, (until_wall, None)]):
+    transitions = [step for step in _server_transitions(records) if step.wall < until_wall]
+    transitions.append(_Transition(until_wall, None))
+    outages = _find_outages(transitions)
+    for (from_wall, state, _), (to_wall, _, _) in pairwise(transitions):
         if state is None:
             continue
         seconds[state] += to_wall - from_wall
-        if state == "down":
-            outages_s.append((outages_s.pop() if is_in_outage else 0.0) + to_wall - from_wall)
-        # As for an endpoint, an outage lasts through a restart of dnslb or unknown health.
         if state != "unknown":
-            is_in_outage = state == "down"
             first = min(int((from_wall - start_wall) / slice_s), TIMELINE_SLICES - 1)
             end = min(math.ceil((to_wall - start_wall) / slice_s), TIMELINE_SLICES)
             # Periods do not overlap, so only the first slice can have a state already.
@@ -96,24 +107,32 @@ def _summarize(
         "down_seconds": round(seconds["down"], 3),
         "maintenance_seconds": round(seconds["maintenance"], 3),
         "unknown_seconds": round(seconds["unknown"], 3),
-        "outages": len(outages_s),
-        "longest_outage_seconds": round(max(outages_s, default=0.0), 3),
+        "outages": len(outages),
+        "longest_outage_seconds": round(max((o.down_s for o in outages), default=0.0), 3),
         "timeline": "".join(timeline),
         "timeline_from": to_time(start_wall),
-        "recent_outages": _recent_outages(transitions),
+        "recent_outages": [
+            {"since": to_time(start), "ended_at": None if end is None else to_time(end)}
+            for start, end, _ in reversed(outages[-RECENT_OUTAGES_MAX:])
+        ],
     }
 
 
-def _recent_outages(transitions: Sequence[_Transition]) -> list[messages.ServerOutage]:
-    known = (step for step in transitions if step[1] not in (None, "unknown"))
-    periods = [next(steps) for _, steps in groupby(known, lambda step: step[1] == "down")]
-    end_walls = [*(wall for wall, _ in periods), None][1:]
-    outages = [
-        (start_wall, end_wall)
-        for (start_wall, state), end_wall in zip(periods, end_walls, strict=True)
-        if state == "down"
-    ]
-    return [
-        {"since": to_time(start_wall), "ended_at": None if end_wall is None else to_time(end_wall)}
-        for start_wall, end_wall in reversed(outages[-RECENT_OUTAGES_MAX:])
-    ]
+def _find_outages(transitions: Sequence[_Transition]) -> list[_Outage]:
+    """Return the outages, oldest first.
+
+    As for an endpoint, an outage lasts through a restart of dnslb or unknown health. A drain ends
+    it, but it continues after the drain if no check has passed meanwhile.
+    """
+    outages: list[_Outage] = []
+    has_recovered = True
+    for (wall, state, is_passing), following in pairwise(transitions):
+        if state == "down":
+            start_wall, _, down_s = _Outage(wall, None, 0.0) if has_recovered else outages.pop()
+            outages.append(_Outage(start_wall, None, down_s + following.wall - wall))
+            has_recovered = False
+        elif state not in (None, "unknown"):
+            has_recovered |= is_passing
+            if outages and outages[-1].end_wall is None:
+                outages[-1] = outages[-1]._replace(end_wall=wall)
+    return outages
