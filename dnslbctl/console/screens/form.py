@@ -64,6 +64,7 @@ class FormScreen(OverlayScreen):
         Binding("pagedown", "page(1)", priority=True),
         Binding("pageup", "page(-1)", priority=True),
         Binding("enter", "accept", priority=True),
+        Binding("y,Y", "confirm", priority=True),
         Binding("ctrl+o", "show_advanced", priority=True),
     ]
 
@@ -208,8 +209,17 @@ class FormScreen(OverlayScreen):
         self.reevaluate()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Enable the option keys (j, k, space) only on a choice; in other fields they are text."""
+        """Enable j, k and space only on a choice, and y only outside the text fields."""
+        if action == "confirm":
+            return self._state == "open" and not isinstance(self.focused, Input)
         return action != "choose" or isinstance(self.focused, Choice)
+
+    def action_confirm(self) -> None:
+        """Type y into the confirmation field and move there, if the form asks for that."""
+        if self.query_one(f"#row-{CONFIRM}").display:
+            confirm_input = self.query_one(f"#{CONFIRM}", Input)
+            confirm_input.value = "y"
+            self.set_focus(confirm_input)
 
     def action_choose(self, step: int) -> None:
         self.action_arrow(step)

@@ -77,16 +77,16 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
 
 
 @pytest.mark.slow
-def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
+@pytest.mark.parametrize("focus_keys", [(), ("tab",)])
+def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon, focus_keys) -> None:
     daemon.fake_ops.set_status(STATUS)
     daemon.fake_ops.command_reply = CommandReply(True, ("6 addresses withdrawn from DNS",))
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("26 of 40")
-        await driver.press("x", "right", "tab")
+        await driver.press("x", "right", *focus_keys)
         await driver.wait_text("Review 3 held changes", "img  -192.0.1.1 -192.0.1.2")
-        await driver.write("y")
-        await driver.press("enter", "enter")
+        await driver.press("y", "enter", "enter")
         await driver.wait_text("6 addresses withdrawn from DNS")
 
     run_console(daemon.path, scenario, size=(80, 40))
