@@ -13,7 +13,8 @@ from dnslb.api.codec import from_time, to_time
 from dnslbctl import cli
 from dnslbctl.client import Failed, Refused, query
 from dnslbctl.connection.session import CommandSession
-from dnslbctl.pages.events import event_line, events_page
+from dnslbctl.pages.events import event_line, fold_lines
+from dnslbctl.state.folding import fold_events
 from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.text import streams
 from dnslbctl.text.output import sanitize
@@ -93,6 +94,12 @@ class EventPrinter:
         self._should_fold = session.should_fold
         self._is_following = session.call.has("-f") or session.call.has("--watch")
         self._is_filtered = any(session.call.arguments) or session.call.has("--until")
+        subject = "".join(session.call.arguments).strip()
+        self._may_omit_names = bool(subject) and not is_endpoint(subject)
+        self._has_period = session.call.has("--since") or session.call.has("--until")
+        self._cut_at: str | None = None
+        """The time of the first event, if earlier ones were left out."""
+        self._heading_day = ""
         self._waiting_events: list[dict[str, Any]] = []
         self._flushed_mono = time.monotonic()
         self._has_folded = False
@@ -113,17 +120,21 @@ class EventPrinter:
             self.flush()
 
     def flush(self) -> None:
-        """Fold and print the waiting events, below their dates if they span several days."""
+        """Fold and print the waiting events, below their dates for a period or several days."""
         events, self._waiting_events = self._waiting_events, []
         self._flushed_mono = time.monotonic()
         terminal = self._session.terminal
         days = [[*group] for _, group in groupby(events, lambda event: self._time_of(event)[:10])]
         for day_events in days:
             at = self._time_of(day_events[0])
-            lines = events_page(day_events, at, terminal, should_fold=True)
-            self._has_folded |= len(lines) < len(day_events)
-            heading = [terminal.paint(sanitize(at[:10]), "bold")] if len(days) > 1 else []
-            streams.print_lines([*heading, *lines])
+            folds = fold_events(day_events, self._cut_at)
+            for fold in folds:
+                fold.is_partial |= self._may_omit_names and fold.items[0].get("kind") == "verdict"
+            self._has_folded |= len(folds) < len(day_events)
+            if (self._has_period or len(days) > 1) and at[:10] != self._heading_day:
+                self._heading_day = at[:10]
+                streams.print_lines([terminal.paint(sanitize(at[:10]), "bold")])
+            streams.print_lines(fold_lines(folds, at, terminal))
 
     def print_closing_note(self) -> None:
         if self._has_folded:
@@ -133,6 +144,16 @@ class EventPrinter:
 
     def _time_of(self, event: dict[str, Any]) -> str:
         return self._session.display_time(str(event.get("at", "")))
+
+    def _may_lack_earlier_events(self, first_seq: object) -> bool:
+        return self._session.call.has("-n") if self._has_period else first_seq != 1
+
+    def _unfolded_line(self, event: dict[str, Any]) -> str:
+        at = self._time_of(event)
+        line = event_line(event, at, self._session.terminal)
+        # Scripts may rely on the columns of a plain `events --since`.
+        has_date = self._has_period and (self._is_filtered or self._session.call.has("--expand"))
+        return f"{sanitize(at[:10])} {line}" if has_date else line
 
     def _receive(self, events: Iterable[dict[str, Any]]) -> None:
         session = self._session
@@ -149,11 +170,13 @@ class EventPrinter:
             fields = {key: value for key, value in event.items() if key != "seq"}
             if fields in earlier_events:
                 continue
+            if not self._printed_events and self._may_lack_earlier_events(seq):
+                self._cut_at = event.get("at")
             self._printed_events.append(fields)
             if self._should_fold:
                 self._waiting_events.append(event)
                 if self._is_following and time.monotonic() > self._flushed_mono + FOLD_DELAY_S_MAX:
                     self.flush()
             else:
-                line = event_line(event, self._time_of(event), session.terminal)
+                line = self._unfolded_line(event)
                 session.print_result(event, lambda line=line: [line])  # type: ignore[misc]

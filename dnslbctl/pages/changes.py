@@ -12,6 +12,7 @@ from dnslb.api.text import and_more
 from dnslbctl.state.folding import Fold, fold_changes
 from dnslbctl.state.held_withdrawals import allows_bulk_approval, removed_addresses
 from dnslbctl.text.display_terms import CHANGE_STYLES, RenderContext
+from dnslbctl.text.failover_times import FAILOVER_SAMPLES_MAX
 from dnslbctl.text.output import (
     Line,
     Terminal,
@@ -217,7 +218,8 @@ def last_write(changes: Iterable[messages.Change], format_age: Callable[[str | N
 def summarize_failover_times(times_s: Sequence[float]) -> str:
     """Summarize failover times as their median and maximum."""
     median_s = sorted(times_s)[len(times_s) // 2]
-    return f"median {median_s:.1f} s, max {max(times_s):.1f} s"
+    scope = f" of the last {len(times_s)}" if len(times_s) >= FAILOVER_SAMPLES_MAX else ""
+    return f"median {median_s:.1f} s, max {max(times_s):.1f} s{scope}"
 
 
 # ---------------------------------------------------------------------------- for the console

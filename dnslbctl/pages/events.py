@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event, change_in_past_tense, past_tense
-from dnslbctl.state.folding import Event, Fold, fold_events, health_message
+from dnslbctl.state.folding import FOLD_GAP_S, Event, Fold, fold_events, health_message
 from dnslbctl.text.display_terms import event_label
-from dnslbctl.text.output import Line, Terminal, clock, sanitize, table
+from dnslbctl.text.output import Line, Terminal, clock, duration_text, sanitize, table
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
 
@@ -32,6 +33,8 @@ def fold_message(fold: Fold[Event]) -> str:
             text = f"{fold.count_text('change')} verified"
         case _:
             text = f"{past_tense(change_in_event(event['message'])[-1])} in {names}"
+    if "at" in event and (span_s := fold.last_wall - from_time(event["at"])) > FOLD_GAP_S:
+        text += f", over {duration_text(span_s)}"
     return sanitize(text)
 
 
@@ -39,8 +42,16 @@ def events_page(
     events: Sequence[Event], now: str, terminal: Terminal, *, should_fold: bool, wraps: bool = False
 ) -> list[str]:
     """Render events with their time, kind and message; `wraps` fits them to the terminal."""
+    folds = fold_events(events) if should_fold else [Fold(None, [event]) for event in events]
+    return fold_lines(folds, now, terminal, wraps=wraps)
+
+
+def fold_lines(
+    folds: Sequence[Fold[Event]], now: str, terminal: Terminal, *, wraps: bool = False
+) -> list[str]:
+    """Render one row for each fold; see `events_page`."""
     rows = []
-    for fold in fold_events(events) if should_fold else (Fold(None, [e]) for e in events):
+    for fold in folds:
         event = fold.items[0]
         text = _full_message(event)
         if fold.is_group:

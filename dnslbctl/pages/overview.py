@@ -16,6 +16,7 @@ from dnslbctl.pages.status import (
     up_label,
 )
 from dnslbctl.pages.steering import steering_rows
+from dnslbctl.state.folding import history_cut_at
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
@@ -100,7 +101,8 @@ def client_impact_lines(
     tone = "warn"
     if impact["level"] == "none":
         is_dns_confirmed = status.get("dns", "unknown") not in ("unasked", "unknown")
-        if cache_note := describe_cached_failures(model.changes, context.now_s):
+        is_cut = history_cut_at(model.changes) is not None
+        if cache_note := describe_cached_failures(model.changes, context.now_s, is_cut=is_cut):
             text = cache_note
         elif all(alert["severity"] == "info" for alert in status["attention"]):
             text += "" if is_dns_confirmed else " (not confirmed by the name servers)"

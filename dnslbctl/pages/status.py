@@ -20,6 +20,7 @@ from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
 from dnslbctl.pages.members import quorum_summary
 from dnslbctl.pages.steering import steering_rows
+from dnslbctl.state.folding import history_cut_at
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATE_STYLE,
@@ -123,7 +124,8 @@ def _change_rows(
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
         yield "time to withdraw", f"{summary} (including delays and retries)"
-    if cache_note := describe_cached_failures(changes, from_time(now)):
+    is_cut = history_cut_at(changes) is not None
+    if cache_note := describe_cached_failures(changes, from_time(now), is_cut=is_cut):
         yield "caches", (cache_note, "warn")
 
 

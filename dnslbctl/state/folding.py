@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 FOLDED_NAMES_MIN = 4
-FOLD_GAP_S = 60.0
+FOLD_GAP_S = 10.0
 """After a longer pause, the same effect counts as a new occurrence."""
 _SAME_WRITE_S = 5.0
 """How far apart the changes or events of one write usually are, at most."""
@@ -36,6 +36,10 @@ class Occurrence(NamedTuple):
     at: str | None
     """None if the time does not matter."""
     name_count: int = 1
+    server: str = ""
+    """The server whose health changed, if that is the effect."""
+    is_summary: bool = False
+    """Whether it only counts its names, so that a repeated name cannot be recognized."""
 
 
 class Fold(Generic[T]):
@@ -61,22 +65,34 @@ class Fold(Generic[T]):
         return len(self.items) > 1 and self.name_count >= FOLDED_NAMES_MIN
 
 
+_BOUNDARY = Occurrence(None, None, None)
+"""Stands for an item that no group may span."""
+
+
 def _fold(
     items: Iterable[T], describe: Callable[[T], Occurrence | None], cut_at: str | None
 ) -> list[Fold[T]]:
     """Return the items in their order, with each group in the place of its first item.
 
-    A name that repeats starts a new group, so that a flapping server's failures stay apart.
+    A name that repeats starts a new group, so that a flapping server's failures stay apart. So
+    does a summary, if its server has had another health change since the group's last item.
     Items up to the time ``cut_at`` may be missing.
     """
     latest: dict[Hashable, Fold[T]] = {}
+    last_wall_by_server: dict[str, float] = {}
     assignments: list[tuple[T, Fold[T] | None]] = []
     for item in items:
         fold = None
-        if (occurrence := describe(item)) is not None:
-            effect, name, at, name_count = occurrence
+        occurrence = describe(item)
+        if occurrence is _BOUNDARY:
+            latest.clear()
+        elif occurrence is not None:
+            effect, name, at, name_count, server, is_summary = occurrence
             wall = _parse_time(at) if at else 0.0
             fold = latest.get(effect)
+            if fold and is_summary and fold.last_wall < last_wall_by_server[server] < wall:
+                fold = None
+            last_wall_by_server[server] = wall
             if fold is None or name in fold.names or abs(wall - fold.last_wall) > FOLD_GAP_S:
                 fold = latest[effect] = Fold(effect, [])
             fold.items.append(item)
@@ -97,10 +113,13 @@ def _fold(
 
 def fold_changes(changes: Sequence[messages.Change]) -> list[Fold[messages.Change]]:
     """Group the changes that have the same state, and remove and add the same addresses."""
+    return _fold(changes, _describe_change, history_cut_at(changes))
+
+
+def history_cut_at(changes: Iterable[messages.Change]) -> str | None:
+    """Return the time up to which the daemon may have discarded changes; None if it has all."""
     times = [c["created_at"] for c in changes if c["state"] not in ("held", "pending")]
-    return _fold(
-        changes, _describe_change, min(times) if len(times) >= FINISHED_CHANGES_MAX else None
-    )
+    return min(times) if len(times) >= FINISHED_CHANGES_MAX else None
 
 
 def _describe_change(change: messages.Change) -> Occurrence | None:
@@ -129,9 +148,14 @@ def health_message(event: Event) -> str:
 def _describe_event(event: Event) -> Occurrence | None:
     kind = event.get("kind")
     at = event.get("at")
+    if kind == "command":
+        return _BOUNDARY
     if kind == "verdict" and ("lb" in event or "more_names" in event):
         name = event.get("lb", id(event))
-        return Occurrence((kind, health_message(event)), name, at, event.get("more_names", 1))
+        message = health_message(event)
+        server = message.partition(": ")[0]
+        name_count = event.get("more_names", 1)
+        return Occurrence((kind, message), name, at, name_count, server, "lb" not in event)
     if kind == "held" and "addresses" in event:
         return Occurrence((kind, event["addresses"]), event.get("id"), at)
     if kind in ("applied", "elsewhere", "published") and "id" in event:

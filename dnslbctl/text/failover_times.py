@@ -24,8 +24,13 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
     return [seconds for _, seconds in samples[-FAILOVER_SAMPLES_MAX:]]
 
 
-def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -> str:
-    """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none."""
+def describe_cached_failures(
+    changes: Iterable[messages.Change], now_s: float, *, is_cut: bool
+) -> str:
+    """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none.
+
+    With ``is_cut``, earlier changes may be missing.
+    """
     expiries_s: dict[tuple[str, str], float] = {}
     withdrawn_keys: set[tuple[str, str]] = set()
     applied_changes = (change for change in changes if change["applied_at"])
@@ -44,5 +49,6 @@ def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -
         return ""
     last_expiry_s, (name, address) = entries[-1]
     wait_text = format_time_left(last_expiry_s - now_s)
-    subject = f"{len(entries):,} withdrawn addresses" if len(entries) > 1 else record_value(address)
+    number = f"at least {len(entries):,}" if is_cut else f"{len(entries):,}"
+    subject = f"{number} withdrawn addresses" if len(entries) > 1 else record_value(address)
     return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"

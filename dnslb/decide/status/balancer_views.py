@@ -63,8 +63,9 @@ class BalancerPresenter:
         for name, text in changes[:_HEALTH_CHANGES_LOGGED_MAX]:
             self._log.log("verdict", text, now, lb=name)
         omitted = Counter(text for _, text in changes[_HEALTH_CHANGES_LOGGED_MAX:])
+        totals = Counter(text for _, text in changes)
         for text, count in omitted.most_common(_HEALTH_CHANGES_LOGGED_MAX):
-            if count > 1:  # Name a server that many names share, however many changes there are.
+            if totals[text] > 1:  # Name a shared server, however many changes there are.
                 self._log.log("verdict", text + in_more_names(count), now, more_names=count)
                 del omitted[text]
         if omitted_count := omitted.total():

@@ -124,3 +124,10 @@ def test_address_in_dns_that_fails_without_a_majority_may_affect_clients() -> No
         "sentence": f"clients may be affected: {IP_B} is in DNS for {WWW} and fails a check, "
         "but its health counts as unknown",
     }
+
+
+def test_health_events_account_for_every_name_of_a_shared_server() -> None:
+    lbs = (make_balancer(f"n{index:02}.example.org", IP_A) for index in range(21))
+    sim = ControllerSim(settings(*lbs)).start()
+    sim.vote_all("up")
+    assert [text for kind, text in sim.log if kind == "verdict"][-1].endswith("in 1 more name")

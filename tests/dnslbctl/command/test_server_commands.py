@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.model.views.status import LogEntry
 from dnslbctl.client import Client
 from dnslbctl.command import prompt
 from dnslbctl.connection.session import CommandSession
@@ -80,12 +81,27 @@ def test_all_withdrawals_are_approved_however_many(served, cli, subject, name_co
         (["all"], "add --yes"),
         ([HEALTHY, "--yes"], f"no held withdrawal of {HEALTHY}"),
         (["192.0.2.99", "--yes"], "no server matches 192.0.2.99"),
+        (["all", "--lb", "other.example.org", "--yes"], "other.example.org"),
     ],
 )
 def test_refused_bulk_approval_sends_nothing(served, cli, arguments, message):
     exit_code, _, error = cli.ctl("approve", "--withdrawals", *arguments)
     assert exit_code == 1
     assert message in error
+    assert served.commands == []
+
+
+@pytest.mark.parametrize("subject", ["all", FAILED[0]])
+def test_bulk_approval_is_limited_to_the_given_load_balancer(served, cli, subject):
+    arguments = (subject, "--lb", "N001.example.org.", "--yes")
+    exit_code, _, error = cli.ctl("approve", "--withdrawals", *arguments)
+    assert (exit_code, error) == (0, "")
+    views = served.sim.status.loadbalancers.values()
+    assert [lb.name for lb in views if lb.published == (HEALTHY,)] == ["n001.example.org"]
+
+
+def test_empty_load_balancer_name_approves_nothing(served, cli):
+    assert cli.ctl("approve", "--withdrawals", "all", "--lb", "", "--yes")[0] != 0
     assert served.commands == []
 
 
@@ -138,3 +154,32 @@ def test_incidents_say_when_there_is_no_history(served, cli):
     assert exit_code == 0
     assert "no incidents are recorded" in output
     assert "journal (event history on disk) is disabled" in error
+
+
+def log_failures(served):
+    """Log that a server failed in six names on 2 January 1970."""
+    text = f"{FAILED[0]}: down"
+    for fields, suffix in (
+        ({"lb": "n000.example.org"}, ""),
+        ({"lb": "n001.example.org"}, ""),
+        ({"more_names": 4}, ", in 4 more names"),
+    ):
+        served.daemon.fake_ops.append_log(LogEntry(86400, "verdict", text + suffix, fields))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "names"),
+    [([], "6 names"), ([FAILED[0]], "6 names"), (["n001"], "5+ names"), (["-n", "2"], "5+ names")],
+)
+def test_count_of_incomplete_events_is_a_lower_bound(served, cli, monkeypatch, arguments, names):
+    log_failures(served)
+    use_terminal(monkeypatch)
+    assert f"down, in {names}" in cli.ctl("events", *arguments)[1]
+
+
+@pytest.mark.parametrize("flags", [[], ["--expand"]])
+def test_events_of_a_period_show_their_date(served, cli, monkeypatch, flags):
+    log_failures(served)
+    use_terminal(monkeypatch)
+    period = ("--since", "1970-01-01T12:00:00Z", "--until", "1970-01-03T00:00:00Z")
+    assert cli.ctl("events", FAILED[0], *period, *flags)[1].startswith("1970-01-02")

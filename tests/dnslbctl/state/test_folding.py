@@ -8,9 +8,11 @@ from dnslb.api.codec import to_time
 from dnslb.control.serializers import change_message
 from dnslb.decide.status import change_history
 from dnslb.model.dns.records import RRsetKey
+from dnslbctl.pages.changes import summarize_failover_times
 from dnslbctl.pages.events import fold_message
 from dnslbctl.state import folding
 from dnslbctl.state.folding import fold_changes, fold_events
+from dnslbctl.text.failover_times import describe_cached_failures, failover_times_s
 from tests.doubles.operations import make_change
 
 
@@ -39,6 +41,50 @@ def test_each_failure_of_a_flapping_server_has_its_own_line():
         "192.0.2.2: up, in 4 names",
         "192.0.2.2: down, in 4 names",
     ]
+
+
+def withdrawals(indexes, at_wall):
+    event = {"kind": "applied", "at": to_time(at_wall), "id": "0000000a"}
+    return [{**event, "message": f"n{index} A: withdraws 192.0.2.2: down"} for index in indexes]
+
+
+def test_writes_after_a_pause_have_their_own_line():
+    assert sizes(fold_events([*withdrawals(range(4), 0), *withdrawals(range(4, 9), 34)])) == [4, 5]
+
+
+def test_writes_after_a_command_follow_it():
+    approval = {"kind": "command", "at": to_time(1), "message": "approved"}
+    events = [*withdrawals(range(4), 0), approval, *withdrawals(range(4, 9), 2)]
+    assert sizes(fold_events(events)) == [4, 1, 5]
+
+
+def test_slow_series_of_writes_shows_its_duration():
+    (fold,) = fold_events(event for index in range(5) for event in withdrawals([index], 8 * index))
+    assert fold_message(fold) == "withdrew 192.0.2.2 in 5 names, over 32s"
+
+
+def summary(state, at_wall):
+    message = f"192.0.2.2: {state}, in 9 more names"
+    return {"kind": "verdict", "at": to_time(at_wall), "message": message, "more_names": 9}
+
+
+def test_summaries_before_and_after_a_failure_are_not_added_up():
+    states = ["up", "up", "down", "down", "up", "up"]
+    assert sizes(fold_events(map(summary, states, range(6)))) == [2, 2, 2]
+
+
+def test_simultaneous_results_of_different_checks_are_still_folded():
+    events = [summary(state, at_wall) for at_wall in range(3) for state in ("up", "down")]
+    assert sizes(fold_events(events)) == [3, 3]
+
+
+@pytest.mark.parametrize(("count", "text"), [(199, "199"), (200, "at least 200")])
+def test_cached_addresses_of_a_full_change_list_are_a_lower_bound(count, text):
+    times = {"applied_at": to_time(0), "cached_until": to_time(60), "failover_seconds": 8.0}
+    applied = [{**change, **times} for change in changes(count, state="published")]
+    note = describe_cached_failures(applied, 1, is_cut=folding.history_cut_at(applied) is not None)
+    assert f"return {text} withdrawn addresses" in note
+    assert summarize_failover_times(failover_times_s(applied)).endswith("of the last 15")
 
 
 def test_fold_at_the_start_of_a_cut_log_gives_a_lower_bound():
