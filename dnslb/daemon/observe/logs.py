@@ -150,15 +150,13 @@ class _LineFormatter(_MaskingFormatter):
         message = self._sanitize(record.getMessage())
         if _FIELD_LIKE_PATTERN.search(message):
             message = _json_quote(message)
-        fields = "".join(f" {key}={_format_value(v)}" for key, v in self._fields(record).items())
+        fields = "".join(f" {key}={_quote_if_needed(v)}" for key, v in self._fields(record).items())
         timestamp = f"{_format_timestamp(record)} " if self._has_timestamps else ""
         first_line = f"{timestamp}{record.levelname.lower()} {message}{fields}"
         return "\n    ".join([first_line, *self._traceback_lines(record)])
 
 
-def _format_value(value: object) -> object:
-    if value is None or isinstance(value, bool):
-        return json.dumps(value)
+def _quote_if_needed(value: object) -> object:
     return _json_quote(value) if isinstance(value, str) and _NEEDS_QUOTING.search(value) else value
 
 

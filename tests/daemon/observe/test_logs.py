@@ -166,9 +166,3 @@ def test_stream_other_than_journal_stream_gets_normal_format(
         set_up_logging(stream=stream)
         log.warning("careful")
     assert (tmp_path / "log").read_text().endswith("Z warning careful\n")
-
-
-def test_text_format_spells_constants_as_json_does() -> None:
-    stream = capture_logs()
-    log.info("opened", extra={"fields": {"ended_at": None, "affected": True, "count": 1}})
-    assert stream.getvalue().endswith(" ended_at=null affected=true count=1\n")
