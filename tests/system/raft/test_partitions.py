@@ -31,7 +31,11 @@ DNS_HOST, WEB_HOST = "dns", "web"
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 NO_LEADER_ALERT = "raft-no-leader"
 Routes = tuple[tuple[str, str], ...]
-_UPDATE_LOG_PATTERN = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'")
+# Every member tests its permissions with an update that cannot apply: it requires no SOA record.
+_UPDATE_LOG_PATTERN = re.compile(
+    rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'"
+    rf"(?!: update unsuccessful: {ZONE}/SOA: 'rrset does not exist')"
+)
 
 
 class MultiHostDeployment:
@@ -80,7 +84,7 @@ class MultiHostDeployment:
         return {alert["kind"] for alert in self.cluster.status(name)["attention"]}
 
     def update_senders(self) -> list[str]:
-        """Return the sender of each update that the server accepted, in order."""
+        """Return the sender of each update that was meant to change the zone, in order."""
         hosts_by_address = {netns.address: name for name, netns in self.network.hosts.items()}
         return [
             hosts_by_address[address]
