@@ -209,12 +209,33 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
             [(0, "up"), (5.3, "down")],
         ),
         ([(0, "up"), (5, None), (8, "up")], [], [(0, "up"), (5, None), (8, "up")]),
+        # The peer's change is unused at first, and applies once the local state is unknown.
+        ([(0, "up"), (50, "unknown")], [(0, "up"), (20, "down")], [(0, "up"), (50, "down")]),
     ],
 )
 def test_merged_timeline_prefers_member_that_knows_the_state(
     local_timeline, peer_timeline, expected_timeline
 ) -> None:
     assert merge_timelines([local_timeline, peer_timeline]) == expected_timeline
+
+
+@pytest.mark.parametrize(
+    ("endpoint_id", "address"),
+    [
+        ("", ""),
+        ("ping://192.0.2.1", "192.0.2.1"),
+        ("http://192.0.2.1:80/ready", "192.0.2.1"),
+        ("http://192.0.2.1:80/ready?full=1", "192.0.2.1"),
+        ("http://192.0.2.1:80/ready=192.0.2.2", "192.0.2.2"),
+        ("tcp://192.0.2.1:80=2001:db8::1", "2001:db8::1"),
+        ("tcp://[2001:db8::1]:80", "2001:db8::1"),
+        ("tcp://192.0.2.1.example.org.:80", "192.0.2.1.example.org."),
+        ("exec://192.0.2.1/bin/check -H {host}", "192.0.2.1"),
+    ],
+)
+def test_health_record_has_the_published_address(endpoint_id: str, address: str) -> None:
+    history = HealthHistory({"a.org": {endpoint_id: [(0.0, "up")]}})
+    assert [record.address for record in merge_health([history], 9.0)] == [address]
 
 
 def change(

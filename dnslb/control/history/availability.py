@@ -5,6 +5,7 @@ No I/O.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
@@ -29,6 +30,8 @@ from dnslb.model.votes.health import VerdictState
 
 _RANK_BY_STATE = {"up": 0, "down": 0, "unknown": 1, None: 2}
 """A merged timeline follows the first member whose state has the lowest rank."""
+_PLAIN_IPV4_ID = re.compile(r"[a-z]+://(?P<address>\d+\.\d+\.\d+\.\d+)(:\d+)?(/[^=]*)?")
+"""The id of an endpoint that publishes the IPv4 address that it checks."""
 
 
 class HealthRecord(NamedTuple):
@@ -58,7 +61,7 @@ def merge_health(histories: Sequence[HealthHistory], until_wall: float) -> Itera
     drains = group_pairs(
         ((drain.lb, drain.endpoint_id), drain) for history in histories for drain in history.drains
     )
-    address_of = cache(lambda id_: Endpoint.from_id(id_).address if id_ else "")
+    address_of = cache(_address_of)
     for lb in _names_without_aliases(timelines):
         lb_timelines = [by_lb[lb] for by_lb in timelines if lb in by_lb]
         for id_ in _unique_keys(lb_timelines):
@@ -68,6 +71,14 @@ def merge_health(histories: Sequence[HealthHistory], until_wall: float) -> Itera
             periods = _merge_drains(drains.get((lb, id_), ()), until_wall)
             times = sorted(withdrawal_times.get((lb, address), ()))
             yield HealthRecord(lb, id_, address, transitions, periods, times)
+
+
+def _address_of(endpoint_id: str) -> str:
+    """Return the address of the endpoint with this id, or "" for the load balancer as a whole."""
+    # A week can have thousands of ids, and each member has already validated its own.
+    if match := _PLAIN_IPV4_ID.fullmatch(endpoint_id):
+        return match["address"]
+    return Endpoint.from_id(endpoint_id).address if endpoint_id else ""
 
 
 def _merge_drains(drains: Iterable[DrainPeriod], until_wall: float) -> list[tuple[float, float]]:
@@ -134,9 +145,12 @@ def _iter_segments(timelines: Sequence[Sequence[StateTransition]]) -> Iterator[_
         (wall, index, state) for index, line in enumerate(timelines) for wall, state in line
     ]
     segment = None
+    best = len(timelines)
     for at_wall, member_index, state in sorted(transitions, key=itemgetter(0)):
         states[member_index] = state
         ranks[member_index] = _RANK_BY_STATE[state]
+        if member_index > best and ranks[member_index] >= ranks[best]:
+            continue  # The usual case: an earlier member still supplies the state.
         best = ranks.index(min(ranks))
         if segment is None or segment.state != states[best]:
             segment = _Segment(at_wall, -1 if states[best] is None else best, states[best])
