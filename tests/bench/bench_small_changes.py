@@ -2,8 +2,10 @@
 
     python -m tests.bench.bench_small_changes [--baseline WHEEL] [--names N] [--discovered]
 
-Each name has two HTTP checks of its own, which run so rarely that they do not hide the other costs.
+Each name has two HTTP checks of its own, which run every 30 s and are part of the idle CPU.
 Configured names are reloaded unchanged; with ``--discovered``, names are added to a targets file.
+Each step is shown less the idle CPU before it, and less that after it. If the two differ much, the
+machine is too busy for this benchmark.
 
 Goals: an unchanged reload leaves no lasting cost, and a name beside 5,000 costs 1 CPU-second.
 """
@@ -31,8 +33,16 @@ ADDRESSES = {"127.2.0.1", "127.2.0.2"}
 POLICY_TOML = "interval = 30\n"
 IDLE_S = 30
 """One check interval."""
+SETTLE_S = 120
+"""Time for the work that follows the first publication: verification, alerts and the journal."""
 REPETITIONS = 5
 PUBLICATION_S_MAX = 600
+
+
+class Instance(Single):
+    """May transfer the zone, so that a complete read does not query every name."""
+
+    transfer_acl = 'key "dnslb-key"'
 
 
 class Benchmark:
@@ -65,7 +75,7 @@ class Benchmark:
         await trio.sleep(5)
         for name in self._names[::20]:
             await self._wait_published(name)
-        await trio.sleep(IDLE_S)
+        await trio.sleep(SETTLE_S)
         await self._measure_idle("idle")
         if is_discovered:
             await self._measure_step("add a name", self._add_name)
@@ -103,8 +113,14 @@ class Benchmark:
         start_time = trio.current_time()
         used = await self._cpu_during(paced_step, REPETITIONS)
         elapsed_s = trio.current_time() - start_time
-        net = (s - cores * elapsed_s for s, cores in zip(used, self._idle_cores, strict=True))
-        self._add_row(title, [f"{net_s / REPETITIONS:.2f} CPU-s" for net_s in net])
+        self._add_row(f"{title}, including idle CPU", [_per_repetition(s) for s in used])
+        # The idle CPU can exceed the step's own cost, and drifts with the machine's load.
+        idle_cores = {"earlier": self._idle_cores}
+        await self._measure_idle("idle again")
+        idle_cores["later"] = self._idle_cores
+        for period, cores in idle_cores.items():
+            net = (s - share * elapsed_s for s, share in zip(used, cores, strict=True))
+            self._add_row(f"{title}, less the {period} idle CPU", [*map(_per_repetition, net)])
 
     def _add_row(self, title: str, cells: list[str]) -> None:
         self.rows.append([title, *cells])
@@ -133,6 +149,10 @@ class Benchmark:
                 await trio.sleep(0.5)
 
 
+def _per_repetition(used_s: float) -> str:
+    return f"{used_s / REPETITIONS:.2f} CPU-s"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add_baseline_option(parser)
@@ -144,7 +164,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     with (
         tempfile.TemporaryDirectory(prefix="dnslb-changes-") as name,
-        with_baselines([Single], options.baseline) as classes,
+        with_baselines([Instance], options.baseline) as classes,
     ):
         benchmark = Benchmark(Path(name), options.names)
         tables = benchmark.discover_table() if options.discovered else benchmark.configured_tables()
