@@ -288,3 +288,18 @@ tests:
           - {labels: '{alertname="DnslbProviderFails", job="c"}', value: 1}
           - {labels: '{alertname="DnslbFailoverBlocked", job="d"}', value: 1}
           - {labels: '{alertname="DnslbStandbyWarns", job="d"}', value: 1}
+
+  - name: an unstable server warns, and a name that keeps going down pages
+    interval: 1m
+    input_series:
+      - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="a", instance="a1"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="a", instance="a1", id="x", kind="unstable", severity="warning", subject="192.0.2.1"}', values: "1x10"}
+      - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
+      - {series: 'dnslb_incident{job="b", instance="b1", id="y", kind="unstable", severity="critical", subject="www"}', values: "1x10"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="DnslbServerUnstable", job="a"}', value: 1}
+          - {labels: '{alertname="DnslbNeedsSomebody", job="b"}', value: 1}
