@@ -226,7 +226,7 @@ def test_command_palette_opens_command_form(daemon: Daemon) -> None:
         await driver.write("force the")
         await driver.wait_text("dnslbctl force-up|force-down ENDPOINT")
         await driver.press("enter")
-        await driver.wait_until(lambda: "its health checks are ignored" in driver.text)
+        await driver.wait_text("up: treat as healthy")
         await driver.press("escape")
 
     run_console(daemon.path, interact)
