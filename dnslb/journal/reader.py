@@ -23,7 +23,7 @@ from dnslb.journal.codec.line_format import (
     UnreadableLine,
     from_bytes,
 )
-from dnslb.journal.files import is_closed, list_journal_files, read_raw_lines
+from dnslb.journal.files import file_number, is_closed, list_journal_files, read_raw_lines
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.reading")
@@ -69,19 +69,30 @@ def files_since(
 ) -> list[JournalFile]:
     """Return the file that was being written at time ``since_wall``, and all later files.
 
-    Files without a readable header are passed to ``on_unreadable`` instead, with the reason.
+    Files without a readable header are passed to ``on_unreadable`` instead, with the reason, and so
+    is the first of any files that are missing between two others.
     Raises `OSError` if that leaves no file because none can be opened.
     """
     files: list[JournalFile] = []
     errors_by_path: dict[Path, Exception] = {}
+
+    def note_error(path: Path, error: Exception) -> None:
+        errors_by_path[path] = error
+        if files:
+            files[-1] = files[-1]._replace(is_next_unreadable=True)
+
+    next_number = math.inf
     for path in list_journal_files(directory):
+        # dnslb deletes only the oldest files, so it never leaves a hole in the numbers.
+        if file_number(path) > next_number:
+            missing_path = directory / f"{next_number:08}.jsonl.gz"
+            note_error(missing_path, UnreadableLine("the file is missing"))
+        next_number = file_number(path) + 1
         try:
             if (header := _read_header(path)) is not None:
                 files.append(JournalFile(path, header))
         except (UnreadableLine, OSError) as error:
-            errors_by_path[path] = error
-            if files:
-                files[-1] = files[-1]._replace(is_next_unreadable=True)
+            note_error(path, error)
     earlier_count = sum(file.header.wall <= since_wall for file in files)
     files = files[max(earlier_count - 1, 0) :]
     for path, read_error in errors_by_path.items():

@@ -21,6 +21,7 @@ from dnslb.control.history.queries import HistoryQueries
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.files import is_closed, list_journal_files, read_raw_lines
 from dnslb.journal.queries import JournalArchive
+from dnslb.journal.reader import readable_files
 from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.grouping import group_by
 from tests.decide.controller_sim import make_balancer, settings
@@ -179,3 +180,21 @@ async def test_unforeseen_error_ends_only_the_query(tmp_path, monkeypatch) -> No
     monkeypatch.setattr(JournalArchive, "changes", lambda *_: {}["key"])
     with pytest.raises(HistoryUnavailable, match="cannot be interpreted: KeyError"):
         await load_recent_changes(HistoryQueries(JournalArchive(tmp_path)), (), 0.0)
+
+
+async def test_file_missing_between_two_others_is_reported_as_a_gap(recording, tmp_path) -> None:
+    source, end_wall = recording
+    directory = shutil.copytree(source / "a", tmp_path / "a")
+    first_file, middle_file, last_file = readable_files(directory)
+    middle_file.path.unlink()
+    queries = HistoryQueries(JournalArchive(directory))
+    for result in (
+        await queries.query_availability(0, end_wall),
+        await queries.query_events(0, []),
+        await queries.query_changes(0),
+    ):
+        assert "the history has a gap" in result.missing
+        assert f"{middle_file.path} (the file is missing)" in result.missing
+    assert not (await queries.query_events(last_file.header.wall, [])).missing
+    first_file.path.unlink()  # The oldest files expire, which is no gap.
+    assert "gap" not in (await queries.query_events(0, [])).missing
