@@ -112,8 +112,7 @@ def render_overview() -> str:
     """Return the text of ``dnslb --help``, which fits a 24-line terminal."""
     lines = [
         "usage: dnslb COMMAND [OPTIONS]",
-        f"A {PROGRAM_SUMMARY}.",
-        "",
+        f"A {PROGRAM_SUMMARY}. Commands:",
         *format_two_columns([(page.name, page.summary) for page in top_level_pages()]),
         "",
         "See also: 'dnslb COMMAND --help', 'dnslb run --help' (all settings), and",
