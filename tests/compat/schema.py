@@ -18,7 +18,7 @@ from msgspec import inspect
 
 from dnslb.cli.check.provider_readonly import ProviderFinding
 from dnslb.cli.cluster import host_file, inventory
-from dnslb.control.history import merge, queries
+from dnslb.control.history import incidents, merge, queries
 from dnslb.daemon.coordinators.carried_overrides import Handover
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus import log, messages
@@ -39,6 +39,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "line": line_format.AnyLine,
         "settings": decision_settings.Settings,
         "monitors": MonitorList,
+        "log-fields.incident": incidents._Fields,
         "event.read": input_codec._StoredZoneRead,
         "event.written": input_codec._StoredWriteResult,
         "event.sighted": input_codec._StoredPropagationCheck,
