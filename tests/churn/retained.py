@@ -16,6 +16,7 @@ from pathlib import Path
 from types import ModuleType
 from unittest import mock
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.model.caches import clear_caches
 from tests.churn.simulated import run_simulated_churn
 from tests.churn.workload import Churn
@@ -43,7 +44,12 @@ def count_retained() -> Counter[str]:
     counts: Counter[str] = Counter()
     clear_caches()  # `MemoryReclaimer` does both in a real process.
     gc.collect()
+    # How many containers share one instance of a key varies, so equal keys count once.
+    alert_keys = set()
     for owner in gc.get_objects():
+        if type(owner) is AlertKey:
+            alert_keys.add(owner)
+            continue
         is_module = isinstance(owner, ModuleType)
         module = owner.__name__ if is_module else str(type(owner).__module__)
         if not module.startswith(("dnslb", "pysyncobj")):
@@ -61,6 +67,7 @@ def count_retained() -> Counter[str]:
                 counts[key] = combine((counts[key], _entry_count(value)))
             elif hasattr(type(value), "cache_info"):
                 counts[f"cache of {value.__name__}"] = value.cache_info().currsize
+    counts["AlertKey"] = len(alert_keys)
     return counts
 
 
