@@ -395,12 +395,14 @@ def assert_no_offenders(offenders: Iterable[str]) -> None:
         pytest.fail("\n".join(lines), pytrace=False)
 
 
-# `dnslbctl` is another process and sees of dnslb only the API: its time-outs need a clock.
+# `dnslbctl` is another process and sees of dnslb only the API: its time-outs need a clock, as do
+# the folding of live events and a local time of day.
 ALLOWED_CLOCK_READS = {
     "dnslbctl/client.py": frozenset({"time.monotonic"}),
     "dnslbctl/console/app.py": frozenset({"time.monotonic"}),
     "dnslbctl/raft/admin.py": frozenset({"time.strftime"}),
-    "dnslbctl/connection/session.py": frozenset({"time.monotonic"}),
+    "dnslbctl/connection/session.py": frozenset({"time.monotonic", "time.time"}),
+    "dnslbctl/command/events_command.py": frozenset({"time.monotonic"}),
 }
 
 

@@ -1,7 +1,11 @@
 """Which page belongs to which alert, as far as `PageOracle` has to know."""
 
+# The methods that judge events are optional.
+# ruff: noqa: B027
+
 from __future__ import annotations
 
+from abc import ABCMeta, abstractmethod
 from collections.abc import Collection, Sequence
 
 from tests.generated.alert_oracle import Alert
@@ -11,30 +15,30 @@ from tests.generated.pages import LinkedAlert, Message, Page
 from tests.generated.recovery_model import RecoveryModel
 
 
-class Grouping:
+class Grouping(metaclass=ABCMeta):
     """The questions of `PageOracle`, and the events that a grouping may follow and judge."""
 
     is_settled = True
     """Whether `require_own_pages` waits for nothing."""
 
+    @abstractmethod
     def is_paged(self, linked: LinkedAlert) -> bool:
         """Return whether an open page names an alert, or has its cause."""
-        raise NotImplementedError
 
+    @abstractmethod
     def pages_about(self, name: str) -> list[Page]:
         """Return the open pages that may have the alert for a name's failed address."""
-        raise NotImplementedError
 
+    @abstractmethod
     def has_alert(self, page: Page, alerts: Sequence[LinkedAlert]) -> bool:
         """Return whether one of the firing alerts may keep a page open."""
-        raise NotImplementedError
 
+    @abstractmethod
     def may_lack_data(self, page: Page, provider_alerts: Sequence[Alert]) -> bool:
         """Return whether dnslb may be unable to tell that a page's alerts have ended.
 
         ``provider_alerts`` are the providers' failures, of any severity.
         """
-        raise NotImplementedError
 
     def update(self) -> None:
         """Follow the simulated world, each second and after a step."""
