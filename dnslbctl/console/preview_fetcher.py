@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 
 from textual.app import App
 
@@ -49,9 +48,10 @@ class PreviewFetcher:
         self._feed.model.previews.clear()
         self._form = form
         self._values = {}
-        # A timeout is harmless, because the form requests the preview again once it is open.
-        with suppress(TimeoutError):
+        try:
             await asyncio.wait_for(self._fetch(form), PREVIEW_TIMEOUT_S)
+        except TimeoutError:
+            self._requested = []  # `observe` then repeats the request, once the form is open.
 
     def observe(self, form: Form, values: Mapping[str, str], *, is_missing: bool) -> None:
         """Take note of the form's values, and request the preview for a new choice."""

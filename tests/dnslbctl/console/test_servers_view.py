@@ -79,6 +79,21 @@ def test_commands_on_a_server_are_one_command_for_its_address(served):
     assert sent(served) == [("drain", (FAILED[0],), None)]
 
 
+def test_preview_that_is_late_for_the_opening_form_is_requested_again(served, monkeypatch):
+    monkeypatch.setattr("dnslbctl.console.preview_fetcher.PREVIEW_TIMEOUT_S", 1e-6)
+
+    async def scenario(driver):
+        await driver.press("2")
+        await driver.wait_text("6 of 6", "to review 6 held withdrawals")
+        await driver.press("d")
+        await driver.write("disk swap")
+        await submit(driver)
+        await driver.wait_text("recorded")
+
+    run_console(served.daemon.path, scenario)
+    assert sent(served) == [("drain", (FAILED[0],), None)]
+
+
 def test_form_on_a_name_offers_the_other_names_of_the_server(served):
     async def scenario(driver):
         await driver.press("b", "d")
