@@ -166,9 +166,15 @@ def read_configured_file(path: str | Path, bytes_max: int, description: str) -> 
 
 
 def _read_file_secret(path: str) -> str:
-    # Do not quote a URL: it may be the secret itself, written after file: by accident.
-    label = "(a URL instead of a path; remove file: before it)" if "://" in path else repr(path)
-    content = read_configured_file(path, SECRET_BYTES_MAX, f"the secret file {label}")
+    try:
+        content = read_configured_file(path, SECRET_BYTES_MAX, f"the secret file {path!r}")
+    except InvalidValue:
+        if "://" not in path:
+            raise
+        # Do not quote a URL: it may be the secret itself, written after file: by accident.
+        raise InvalidValue(
+            'found a URL instead of a path after "file:"; remove that prefix'
+        ) from None
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:
