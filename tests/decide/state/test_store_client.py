@@ -171,9 +171,10 @@ def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     store.load(StoredState(), 0.0, now, force=True)
     for address in (A, B):
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (address,)))
-        (commit,) = store.propose_decisions((), now)
+        commits = list(store.propose_decisions((), now))
+        assert len(commits) == 1
         now = now.advanced_by(1.0)
-        store.on_committed(commit.ticket, StoredState(), now)
+        store.on_committed(commits[0].ticket, StoredState(), now)
 
 
 def test_retry_of_a_failed_commit_stores_the_intent_before_the_write() -> None:
