@@ -35,8 +35,9 @@ class RecordMetadata:
         self.old_ttls = {key: rr.old_ttl for key, rr in items if rr.old_ttl is not UNSET}
         self.withdrawn = {key: rr.withdrawn for key, rr in items if rr.withdrawn is not UNSET}
         self.released = tuple(sorted({a for rrset in owned.values() for a in rrset.released or ()}))
-        # The RRset that stores ``released``.
+        # The RRset that stores ``released``, and those that stored it when the state was loaded.
         self._carrier: RRsetKey | None = None
+        self._loaded_carriers = [key for key, rr in items if rr.released is not UNSET]
         self._empty_sources_by_name = {
             key.name: rr.empty_sources for key, rr in items if rr.empty_sources is not UNSET
         }
@@ -150,8 +151,10 @@ class RecordMetadata:
     def assign_released_rrset(self, owned: Iterable[RRsetKey], now_wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""
         self.released = tuple(address for address in self.released if address.until_wall > now_wall)
-        old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
-        return [key for key in (old_key, self._carrier) if key is not None]
+        old_keys = [*self._loaded_carriers, self._carrier]
+        self._loaded_carriers = []
+        self._carrier = next(iter(owned), None) if self.released else None
+        return [key for key in (*old_keys, self._carrier) if key is not None]
 
     def with_attributes(self, change: Change, zone: ZoneState, use_proxy: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.

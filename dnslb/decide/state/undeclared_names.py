@@ -7,7 +7,7 @@ in each pass, so no stored request can outlive its conditions, or be carried out
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
@@ -160,14 +160,16 @@ class UndeclaredNames:
         self,
         settings: Settings,
         owned_by_key: Mapping[RRsetKey, OwnedRRset],
+        stored_keys: Iterable[RRsetKey],
         differs: Callable[[str], bool],
         revision: object,
         now: Now,
     ) -> None:
         """Update ``states``, ``due_by_name`` and ``obsolete_keys``.
 
-        ``differs`` compares a name or table with the active configuration. ``revision`` must change
-        whenever its results or the names in ``owned_by_key`` do.
+        ``stored_keys`` are the RRsets that the stored state lists as owned. ``differs`` compares a
+        name or table with the active configuration. ``revision`` must change whenever its results,
+        ``stored_keys`` or the names in ``owned_by_key`` do.
         """
         inputs = (settings, revision, self._tombstones, self.readable_sources, self._relisted)
         if not self._cache_key.update(*inputs) and now.mono < self.next_due_mono:
@@ -188,6 +190,9 @@ class UndeclaredNames:
         self.due_by_name = {n: s.tombstone for n, s in states if s.tombstone and s.stage == "due"}
         # Until its time has passed, a name without records still counts as having disappeared.
         needed_names = {*map(plain_name, released_by_name), *filter(waits_s.get, waits_s)}
+        if waits_s.keys() - needed_names:
+            # Until a deletion is stored, the next leader needs the tombstone to complete it.
+            needed_names.update(plain_name(key.name) for key in stored_keys)
         obsolete_names = (n for n in waits_s if n not in needed_names or n in settings.dns_names)
         self.obsolete_keys = [UNDECLARED + name for name in obsolete_names]
 

@@ -133,6 +133,7 @@ class InFlightWriteTracker:
         decisions = self._store.decisions
         rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
         decisions.store_attrs(receipt.rrsets, receipt.proxied, receipt.attributes)
+        has_created_records = False
         for change in plan.changes:
             rrset = change.after
             old_owned = decisions.owned.get(change.key)
@@ -143,6 +144,7 @@ class InFlightWriteTracker:
                 is_new = change.before is None and not (old_owned and old_owned.values)
                 if is_new and table_of(change.key.name, decisions.settings.name_tables):
                     new_owned = replace(new_owned, created=True)
+                    has_created_records = True
             if change.key in keys_in_flight and old_owned is not None:
                 # Another write to this RRset is still in flight. Store its addresses as well, so
                 # that the next leader recognizes them as written by dnslb.
@@ -153,6 +155,9 @@ class InFlightWriteTracker:
                 decisions.set_absent(change.key)
             else:
                 decisions.set_owned(change.key, new_owned)
+        if has_created_records:
+            # Without this result, the records would count as adopted, and never be deleted.
+            self._store.store_without_batching()
 
     def _consume_approval(self, approval_id: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """Mark the approval of a written change as used, and stop holding its addresses."""

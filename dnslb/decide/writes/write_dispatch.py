@@ -236,7 +236,14 @@ class WriteDispatcher:
         self.released_records.refresh(
             context.settings, (revision, lacks_names), now, lacks_names=lacks_names
         )
-        store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
+        store.undeclared.refresh(
+            context.settings,
+            decisions.owned,
+            store.checkpoint.owned,
+            config.differs,
+            (revision, decisions.stored_version),
+            now,
+        )
         inputs = self.planning_inputs(context)
         cache_key = (
             context.settings,

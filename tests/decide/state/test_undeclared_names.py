@@ -122,6 +122,57 @@ def test_origin_outlasts_a_failover_and_a_restart():
     assert published_names(sim) == NAMES[1:]
 
 
+def wait_for_write_with_slow_commits(sim):
+    """Stop directly after the next write. Slow commits make the controller batch later ones."""
+    plan_count = len(sim.applied_plans)
+    for _ in range(100):
+        sim.holds_commits = True
+        sim.wait(0.7)
+        sim.finish_commits()
+        if len(sim.applied_plans) > plan_count:
+            return
+    raise AssertionError("nothing was written")
+
+
+def test_origin_outlasts_a_leader_change_directly_after_the_creation():
+    sim = start_sim()
+    name = f"new.{DOMAIN}"
+    sim.feed(EndpointsDiscovered(stored_declarations(name, make_declaration(FRA_SOURCE, IP_A))))
+    sim.holds_commits = True
+    sim.vote_all("up")
+    wait_for_write_with_slow_commits(sim)
+    assert sim.dns(name) == (IP_A,)
+    sim = restart_sim(sim)
+    undeclare(sim, name)
+    assert "until dnslb deletes them" in released_name_alert(sim, name)[1]
+
+
+def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
+    sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0))
+    undeclare(sim, WEB)
+    wait_for_write_with_slow_commits(sim)
+    assert published_names(sim) == NAMES[1:]
+    sim = restart_sim(sim)
+    sim.wait(120)
+    assert sim.alert_kinds() == []
+    assert not [key for key in sim.state.checkpoint.found if WEB in key]
+    assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
+
+
+def test_addresses_of_a_deleted_name_expire_although_a_released_name_stores_them():
+    def storing_names():
+        return [key.name for key, rrset in sim.state.checkpoint.owned.items() if rrset.released]
+
+    table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0)
+    sim = start_sim(table, adopted_names=[WEB])
+    undeclare(sim, WEB, API)
+    sim.wait(30)
+    assert storing_names() == [WEB]
+    sim = restart_sim(sim, downtime_s=3600)
+    report_discovery(sim, stored_declarations(BLOG, make_declaration(FRA_SOURCE, IP_B, IPV6)))
+    assert storing_names() == []
+
+
 def test_externally_edited_rrset_is_not_deleted():
     sim = start_sim()
     undeclare(sim, WEB)
