@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
 
 import msgspec
 
@@ -138,6 +137,7 @@ class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _OwnedRow = tuple[str, str, OwnedRRset]
+_Found = dict[str, tuple[Target, ...]]
 
 
 class _OwnedPart(msgspec.Struct):
@@ -320,12 +320,28 @@ def _with_encoded_found(additions: _Additions) -> _Additions:
     """Pre-encode the discovery results, which are large, and which most commits do not change."""
     if not additions.found:
         return additions
-    return msgspec.structs.replace(additions, found=_encode_found(tuple(additions.found.items())))
+    return msgspec.structs.replace(additions, found=_found_encoder.encode(additions.found))
 
 
-@lru_cache(2)  # All results, and those that `_survives_round_trip` verifies.
-def _encode_found(rows: tuple[tuple[str, tuple[Target, ...]], ...]) -> msgspec.Raw:
-    return msgspec.Raw(_encoder.encode(dict(rows)))
+class _FoundEncoder:
+    """Encodes discovery results, and keeps the last two.
+
+    Those are all results, and the ones that `_survives_round_trip` verifies. Comparing is much
+    faster than hashing, because an unchanged result is the same object.
+    """
+
+    def __init__(self) -> None:
+        self._entries: tuple[tuple[_Found, msgspec.Raw], ...] = ()
+
+    def encode(self, found: _Found) -> msgspec.Raw:
+        entries = self._entries  # Other threads encode states too.
+        entry = next((entry for entry in entries if entry[0] == found), None)
+        entry = entry or (found, msgspec.Raw(_encoder.encode(found)))
+        self._entries = (entry, *(other for other in entries if other is not entry))[:2]
+        return entry[1]
+
+
+_found_encoder = _FoundEncoder()
 
 
 def _encode_stored_rows(owned: Mapping[RRsetKey, OwnedRRset]) -> bytes:

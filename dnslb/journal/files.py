@@ -26,6 +26,9 @@ from dnslb.net.system.file_io_timeouts import sync_directory
 DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")
 _GZIP_LEVEL = 6
+_LARGE_FILE_BYTES = 8 << 20
+_LARGE_FILE_GZIP_LEVEL = 3
+"""A large file mostly repeats long lists, for which this takes 60% less time and 10% more space."""
 DISK_SHARE_MAX = 0.25
 """The largest fraction of the disk that the journal uses, regardless of the settings."""
 FREE_BYTES_MIN = 64 << 20
@@ -207,12 +210,13 @@ def _compress_file(path: Path) -> None:
     """
     gzip_path = path.with_name(f"{path.name}.gz")
     partial_path = path.with_name(f"{path.name}.part")
+    source_stat = path.stat()
+    level = _LARGE_FILE_GZIP_LEVEL if source_stat.st_size > _LARGE_FILE_BYTES else _GZIP_LEVEL
     with path.open("rb") as source, partial_path.open("wb") as file:
-        with gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as gzip_file:
+        with gzip.open(file, "wb", compresslevel=level) as gzip_file:
             shutil.copyfileobj(source, gzip_file, 1 << 18)
         file.flush()
         os.fsync(file.fileno())
-    source_stat = path.stat()
     os.chmod(partial_path, 0o600)
     os.utime(partial_path, ns=(source_stat.st_atime_ns, source_stat.st_mtime_ns))
     partial_path.replace(gzip_path)

@@ -52,7 +52,7 @@ async def follow_round(program: Single, churn: Churn) -> None:
     program.configure(churn.tables_toml)
     problems = await churn.operate(program.members, program.request, ROUNDS_PER_TRANSFER)
     await trio.sleep_until(start_time + ROUND_S)
-    wrong = churn.expected_records
+    wrong = churn.expected_records | {name: set() for name in churn.deleted_names}
     while wrong := {name: ips for name, ips in wrong.items() if program.resolve(name) != ips}:
         if trio.current_time() > start_time + ROUND_S_MAX:
             problems.append(f"DNS is late for {len(wrong)} names, such as {min(wrong)}")

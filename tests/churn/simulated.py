@@ -70,7 +70,8 @@ def run_simulated_churn(
                 assert not errors, errors
                 churn.write_targets()
                 await trio.sleep_until(end_time)
-                for name, expected in churn.expected_records.items():
+                deleted_records = {name: set() for name in churn.deleted_names}
+                for name, expected in (churn.expected_records | deleted_records).items():
                     served = values_at(simulation._resolvable_records(ZONE), name)
                     assert served == expected, (churn.round, name, served, expected)
                 on_round(churn)

@@ -20,6 +20,8 @@ CONFIGURED_NAME = f"configured.{ZONE}"
 STABLE_ADDRESS = "127.2.0.1"
 """Every name has this address, which never fails, and one that takes the churn."""
 _PREVIEW_ROUNDS = 2
+_DELETION_ROUNDS = 3
+"""How many rounds after its last one a preview's records must be gone."""
 
 Request = Callable[[str, str, object], Awaitable[tuple[int, Any]]]
 """Sends a path and a body to a member's control API, and returns the status and the response."""
@@ -82,6 +84,13 @@ class Churn:
         addresses = self._declared | {CONFIGURED_NAME: self._configured_address}
         absent = {*self.failed_addresses, self._drained_address}
         return {name: {STABLE_ADDRESS, address} - absent for name, address in addresses.items()}
+
+    @property
+    def deleted_names(self) -> list[str]:
+        """The names that `delete-after` must have deleted by this round, but not by the last."""
+        number = self.round - 1 - _PREVIEW_ROUNDS - _DELETION_ROUNDS
+        name_count = self._shape.previews_per_round if number >= 0 else 0
+        return [f"n{n}-preview-{number}.{DOMAIN}" for n in range(name_count)]
 
     @property
     def tables_toml(self) -> str:

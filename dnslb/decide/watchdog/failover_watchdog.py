@@ -41,7 +41,7 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_failures import failure_key
-from dnslb.model.votes.health import DOWN, UNKNOWN
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 _NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
@@ -179,10 +179,13 @@ class FailoverWatchdog:
         # A name that is removed and restored keeps its deadlines, for as long as its clocks last.
         absent_names = (name for name in self.report.deadlines if name not in settings.by_name)
         states = {name: self._states[name] for name in absent_names if self._failures.of(name)}
+        not_up_indexes = {index for index, vote in enumerate(scan.tally.states) if vote != UP}
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
+            clocks = self._failures.of(lb.name)
+            if indexes and not (clocks or lb.removed) and not_up_indexes.isdisjoint(indexes):
+                continue  # Most names are healthy.
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [scan.tally.states[index] for index in (*indexes, *removed_idx)]
-            clocks = self._failures.of(lb.name)
             is_emptied = not (votes or lb.fault)
             if clocks or DOWN in votes or UNKNOWN in votes or is_emptied:
                 published = scan.dns.published(lb, clocks)
