@@ -54,19 +54,22 @@ def check_site_drain(drains: DrainedAddresses) -> None:
         for balancer, addresses in drains
         if not _last_address_refusal(balancer, addresses) and _describe_risk(balancer, addresses)
     ]
+    risky_names = {name for name, _ in at_risk}
+    quality, note = _describe_damping([d for d in drains if d[0].lb.name in risky_names])
     problems = []
     if names := [name for name, keeps_some in at_risk if keeps_some]:
         problems.append(
-            f"{join_limited(names)} would have fewer healthy addresses than min-published"
+            f"{join_limited(names)} would have fewer {quality} addresses than min-published"
         )
     if names := [name for name, keeps_some in at_risk if not keeps_some]:
         problems.append(
-            f"this drain would leave {join_limited(names)} with no known healthy address"
+            f"this drain would leave {join_limited(names)} with no known {quality} address"
         )
     if names := [b.lb.name for b, ips in drains if _may_republish(b, ips, is_site=True)]:
         problems.append(_describe_return(names))
     if problems:
-        raise ConfirmationRequired(", and ".join(problems), "use --yes to drain the site anyway")
+        message = ", and ".join(problems) + note
+        raise ConfirmationRequired(message, "use --yes to drain the site anyway")
 
 
 def _usable_addresses(balancer: Balancer) -> frozenset[str]:
@@ -74,6 +77,26 @@ def _usable_addresses(balancer: Balancer) -> frozenset[str]:
     overrides = balancer.overrides.active.items()
     forced_up = {address for address, override in overrides if override.kind == "force-up"}
     return balancer.working_addresses | (balancer.healthy & forced_up)
+
+
+def _describe_damping(drains: DrainedAddresses) -> tuple[str, str]:
+    """Return the adjective for the addresses that count as remaining, and a note to append.
+
+    "Healthy" would be false if another address passes its checks, and only waits to be published.
+    """
+    waiting = {
+        address
+        for balancer, addresses in drains
+        for address in balancer.dampers.keys() - balancer.healthy - balancer.excluded - addresses
+        if balancer.dampers[address].state == "up"
+    }
+    if not waiting:
+        return "healthy", ""
+    verbs = "passes its checks, but has" if len(waiting) == 1 else "pass their checks, but have"
+    return "stable", (
+        f"; {join_limited(sorted(waiting))} {verbs} not been up for long enough yet "
+        "(up-after, flap damping)"
+    )
 
 
 def _describe_return(names: Sequence[str]) -> str:
@@ -108,9 +131,10 @@ def _last_address_refusal(balancer: Balancer, addresses: AbstractSet[str]) -> st
     name = balancer.lb.name
     healthy = balancer.healthy
     if healthy and healthy <= addresses:
+        quality, note = _describe_damping([(balancer, addresses)])
         return (
-            f"draining {join_limited(sorted(healthy))} would leave {name} with no healthy "
-            "endpoint; --yes cannot override this"
+            f"draining {join_limited(sorted(healthy))} would leave {name} with no {quality} "
+            f"endpoint{note}; --yes cannot override this"
         )
     selected = set(balancer.choice.addresses)
     # An address that is no longer configured leaves DNS in any case.
@@ -126,7 +150,10 @@ def _describe_risk(balancer: Balancer, addresses: AbstractSet[str]) -> str | Non
     lb = balancer.lb
     healthy = balancer.healthy
     withdrawn = _withdrawn_addresses(balancer, addresses)
-    none_left_text = f"this drain would leave {lb.name} with no address that is known to be healthy"
+    quality, note = _describe_damping([(balancer, addresses)])
+    none_left_text = (
+        f"this drain would leave {lb.name} with no address that is known to be {quality}{note}"
+    )
     if not healthy:
         may_be_working = balancer.unknown or not withdrawn.issubset(balancer.dampers)
         return none_left_text if withdrawn and may_be_working else None
@@ -139,8 +166,8 @@ def _describe_risk(balancer: Balancer, addresses: AbstractSet[str]) -> str | Non
     if not remaining_count:
         return none_left_text
     return (
-        f"after this drain, {lb.name} would keep {remaining_count} of {len(working)} healthy "
-        f"addresses, below min-published ({lb.policy.min_published_text})"
+        f"after this drain, {lb.name} would keep {remaining_count} of {len(working)} {quality} "
+        f"addresses, below min-published ({lb.policy.min_published_text}){note}"
     )
 
 

@@ -164,3 +164,25 @@ def test_failed_address_can_be_drained_while_it_waits_out_down_after() -> None:
     sim = start(replace(lb, policy=replace(lb.policy, min_published=3, down_after_s=60.0)))
     sim.vote_all({IP_1: "down"})
     assert sim.command("drain", IP_1).ok
+
+
+@pytest.mark.parametrize(
+    ("subject", "third_vote", "min_published"),
+    [(IP_1, "down", 1), (IP_1, "up", 2), ("site:ams", "up", 2)],
+)
+def test_refusal_does_not_call_a_damped_address_unhealthy(
+    subject: str, third_vote: str, min_published: int
+) -> None:
+    lb = with_sites(WWW, SITES)
+    sim = start(replace(lb, policy=replace(lb.policy, min_published=min_published)))
+    sim.vote_all({IP_3: third_vote})
+    for vote in ("down", "up") * 5:
+        sim.wait(60 if vote == "down" else 5)
+        sim.vote_all({IP_2: vote})
+    assert IP_2 not in sim.dns(WWW)
+    response = sim.command("drain", subject)
+    assert not response.ok
+    assert "healthy" not in response.sentence
+    assert f"{IP_2} passes its checks, but" in response.sentence
+    sim.wait(300)
+    assert sim.command("drain", subject).ok
