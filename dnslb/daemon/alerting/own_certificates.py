@@ -25,6 +25,7 @@ from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector, read_user_entry
 from dnslb.net.kubernetes.token_validity import token_validity
+from dnslb.net.system.systemd_credentials import RESTART_IF_CREDENTIAL
 from dnslb.net.tls import TlsFiles, client_context, read_validity, server_context
 from dnslb.ports import Alerts
 
@@ -47,7 +48,7 @@ class PresentedCertificate(NamedTuple):
     """Loads it as its user does, and returns its validity. Blocks, and raises `ConfigError`."""
     is_in_kubeconfig: bool = False
     noun: str = "certificate"
-    next_step: str = "renew it; restart dnslb only if systemd passes the file as a credential"
+    next_step: str = f"renew it; {RESTART_IF_CREDENTIAL}"
 
     def describe_validity(self, validity: Validity, now_wall: float) -> str:
         state = validity.describe(now_wall)
@@ -109,7 +110,7 @@ def _in_kubeconfig(
         is_in_kubeconfig=True,
         noun="token",
         next_step="replace it in the kubeconfig; the token of a service account's Secret does not "
-        "expire (see docs/guides/discovered-names.md)",
+        f"expire (see docs/guides/discovered-names.md); {RESTART_IF_CREDENTIAL}",
     )
 
 

@@ -18,6 +18,8 @@ RESTART_NOTE = (
     "systemd copies secrets only at startup, so if you have added or changed one, run "
     f"{RESTART_COMMAND}"
 )
+RESTART_IF_CREDENTIAL = "restart dnslb only if systemd passes the file as a credential"
+"""For the renewal of a file that dnslb otherwise rereads by itself."""
 
 
 def has_credentials() -> bool:

@@ -17,6 +17,7 @@ from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import new_password_advice
+from dnslb.net.system.systemd_credentials import RESTART_COMMAND, is_credential
 from dnslb.ports import Alerts
 from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, AutoDnsRequest
 from dnslb.providers.autodns.rate_limit import RequestPriority
@@ -182,5 +183,13 @@ class AccountMonitor:
         if severity is None:
             self._alerts.clear(PASSWORD_KIND)
             return
-        next_step = "set a new password at AutoDNS and in autodns-password, then reload (SIGHUP)"
+        next_step = (
+            f"set a new password at AutoDNS and in autodns-password, then {self._load_step()}"
+        )
         self._alerts.put(severity, PASSWORD_KIND, SUBJECT, expiry.message(now_wall), next_step)
+
+    def _load_step(self) -> str:
+        """Return what makes this process use a new password."""
+        if (password_file := self._http.password_file) is None:
+            return "reload (SIGHUP), or restart dnslb if it comes from an environment variable"
+        return f"run {RESTART_COMMAND}" if is_credential(password_file.path) else "reload (SIGHUP)"

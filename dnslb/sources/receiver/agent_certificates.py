@@ -26,7 +26,10 @@ class AgentCertificateAlerter:
             f"the certificate of agent {agent} {validity.describe(now_wall)}; without a valid "
             "certificate, that agent loses its vote"
         )
-        next_step = f"renew it (dnslb pki issue {agent} --role agent), and install it on the agent"
+        next_step = (
+            f"renew it (dnslb pki issue {agent} --role agent), and install it on the agent; "
+            "restart the agent if systemd passes the file as a credential"
+        )
         self._alerts.put("warning", Kind.CERTIFICATE_EXPIRES, f"agent {agent}", message, next_step)
 
     def retain(self, agents: Collection[str]) -> None:

@@ -178,6 +178,8 @@ async def test_expiring_token_raises_a_warning_until_one_without_an_expiry_repla
     sentence = (await certs.sentences(alerter))["certificate-expires"]
     assert sentence.startswith("the token in the kubeconfig of k8s://nodes")
     assert "hunter2" not in sentence
+    (alert,) = certs.alerts._alerts.values()
+    assert "restart dnslb only if systemd passes" in alert.next
     (check_warning,) = certificate_warnings(config)
     assert check_warning.endswith(sentence)
     certs.write_kubeconfig({"token": replacement})

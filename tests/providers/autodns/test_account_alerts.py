@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
+from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.autodns.account_alerts import (
     CHECK_INTERVAL_S,
     CHECK_RETRY_S,
@@ -103,6 +105,30 @@ async def test_password_expiry_is_rechecked_after_reload(
     autodns_harness.provider.reload(lambda: "another")
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     assert alerts.alerts_by_kind == {}
+
+
+@pytest.mark.parametrize(
+    ("file_name", "advice"),
+    [
+        ("credentials/password", "then run systemctl restart dnslb"),
+        ("password", "then reload (SIGHUP)"),
+        (None, "then reload (SIGHUP), or restart dnslb if it comes from an environment variable"),
+    ],
+)
+async def test_password_expiry_names_the_step_that_loads_a_new_password(
+    autodns_harness: AutoDnsHarness,
+    alerts: FakeAlerts,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    file_name: str | None,
+    advice: str,
+) -> None:
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path / "credentials"))
+    password_file = SecretFile(tmp_path / file_name, lambda: False) if file_name else None
+    autodns_harness.provider.reload(lambda: PASSWORD, password_file)
+    set_password_expiry(autodns_harness, 3)
+    await trio.sleep(FIRST_CHECK_DELAY_S + 5)
+    assert alerts.alerts_by_kind["password-expiry"][2].endswith(advice)
 
 
 async def test_failed_password_check_leaves_alerts_unchanged(

@@ -30,6 +30,7 @@ async def test_expiring_certificate_raises_a_warning_until_renewed_or_the_agent_
         (alert,) = harness.alerts._alerts.values()
         assert (alert.severity, alert.kind) == ("warning", "certificate-expires")
         assert alert.sentence.startswith("the certificate of agent fra-1 expires at 20")
+        assert "restart the agent if systemd passes" in alert.next
         if is_removed:
             harness.agents.remove("fra-1")
         await fetch_list(harness, "ams-1.example.org" if is_removed else "fra-1", days_left=40)
