@@ -261,6 +261,7 @@ def _build_config(
         guard=guard,
         agents=values[Config.agents] or (() if raft else (instance_id,)),
         is_port_explicit=values.is_given(Config.port),
+        is_control_socket_explicit=values.get(Config.control_socket) is not None,
         control_socket=values.get(Config.control_socket)
         or default_control_socket(instance_id, environ),
         state_dir=raft.directory

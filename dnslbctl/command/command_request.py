@@ -85,5 +85,5 @@ def _post_with_retries(
                 raise unconfirmed_error or error from None
         time.sleep(RETRY_S)
         with contextlib.suppress(Unreached, NoLeader):
-            client = session.new_session().command_client()
+            client = session.retry_client()
         remaining_s = max(deadline.left_s, RETRY_S)

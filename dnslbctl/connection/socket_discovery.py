@@ -6,11 +6,13 @@ never guesses: if they do not belong to one cluster, it lists them in an error.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
 import struct
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from dnslbctl.client import Ambiguous, Broken, Client, Unreached
@@ -20,9 +22,34 @@ _AMBIGUOUS_MESSAGE = "several instances are running on this host; select one wit
 _NOT_RESPONDING_STATUS = {"instance_id": "?", "election": "not responding", "role": ""}
 
 
-def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
-    """Return a client for the local instance, raising `Unreached` or `Ambiguous` otherwise."""
-    return choose_instance(_require_sockets(environ), timeout_s)
+def find_installation(environ: Mapping[str, str], timeout_s: float) -> list[str]:
+    """Return the sockets of the local instance or cluster, the preferred one first.
+
+    Raises `Unreached` or `Ambiguous`.
+    """
+    return _choose_sockets(_require_sockets(environ), timeout_s)
+
+
+def find_leftovers(environ: Mapping[str, str], used_path: str) -> list[str]:
+    """Return the stale sockets and empty directories that stopped instances have left."""
+    uid = os.geteuid()
+    directories = search_directories(environ, uid)
+    other_paths = (path for path in find_sockets(directories, uid) if path != used_path)
+    return [*filter(_is_stale, other_paths), *filter(_is_empty, directories)]
+
+
+def _is_stale(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
+        sock.settimeout(PROBE_S)
+        return sock.connect_ex(path) == errno.ECONNREFUSED
+
+
+def _is_empty(directory: str) -> bool:
+    """Return whether a directory exists and has no socket."""
+    try:
+        return not any(name.endswith(".sock") for name in os.listdir(directory))
+    except OSError:
+        return False
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -34,12 +61,29 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     """
     socket_paths = _require_sockets(environ)
     pid_by_path = {path: pid for path in socket_paths if (pid := listener_pid(path))}
-    main_sockets = [path for path, pid in pid_by_path.items() if str(pid) == environ.get("MAINPID")]
+    main_pid = environ.get("MAINPID", "")
+    main_sockets = [path for path, pid in pid_by_path.items() if str(pid) == main_pid]
+    # The unit of another service may also run this command, with its own MAINPID.
+    if not main_sockets and _is_dnslb(main_pid):
+        raise Unreached(
+            f"cannot reach the daemon: process {main_pid} (MAINPID) has no socket in the default "
+            "directories. If its socket is elsewhere, use --socket PATH or DNSLB_SOCKET"
+        )
     # If no socket has a listener, use the first so that its connection error is reported.
     paths = main_sockets or [*pid_by_path] or socket_paths[:1]
     if len(paths) > 1:
         raise Ambiguous("\n  ".join([_AMBIGUOUS_MESSAGE, *paths]))
     return Client(paths[0], timeout_s)
+
+
+def _is_dnslb(pid: str) -> bool:
+    """Return whether a process runs the script or the module ``dnslb``."""
+    try:
+        command_line = Path(f"/proc/{int(pid)}/cmdline").read_bytes()
+    except (OSError, ValueError):
+        return False
+    program, *arguments = map(os.path.basename, command_line.split(b"\0"))
+    return program.startswith(b"python") and b"dnslb" in arguments[:3]
 
 
 def listener_pid(path: str) -> int:
@@ -100,14 +144,19 @@ def find_sockets(directories: list[str], uid: int) -> list[str]:
 
 
 def choose_instance(paths: list[str], timeout_s: float) -> Client:
-    """Return a client for the single instance or cluster behind the sockets in `paths`.
+    """Return a client for the preferred socket in `paths`; see `_choose_sockets`."""
+    return Client(_choose_sockets(paths, timeout_s)[0], timeout_s)
+
+
+def _choose_sockets(paths: list[str], timeout_s: float) -> list[str]:
+    """Return the sockets of the single instance or cluster in `paths`, the preferred one first.
 
     Among members of one cluster the leader is preferred. Instances that wait to join a cluster are
     ignored, as are sockets without a listener or permission; a hung instance still counts. Raises
     `Unreached` or `Ambiguous`.
     """
     if len(paths) == 1:
-        return Client(paths[0], timeout_s)
+        return paths
     instances: list[tuple[str, dict[str, Any]]] = []
     last_error = None
     for path in paths:
@@ -128,4 +177,4 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
         )
         raise Ambiguous(f"{_AMBIGUOUS_MESSAGE}\n{listing}")
     candidates.sort(key=lambda instance: instance[1].get("role") != "leader")
-    return Client(candidates[0][0], timeout_s)
+    return [path for path, _ in candidates]

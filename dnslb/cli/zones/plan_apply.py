@@ -130,6 +130,8 @@ def _find_socket(config: Config) -> Path:
 
     The daemon may run as another user, whose default socket directory differs from ours.
     """
+    if config.is_control_socket_explicit:
+        return config.control_socket
     default_path = config.control_socket
     fallbacks = (directory / default_path.name for directory in socket_directories(os.environ))
     return next((path for path in (default_path, *fallbacks) if os.path.exists(path)), default_path)

@@ -17,7 +17,7 @@ from dnslbctl.client import Ambiguous, Unreached
 from dnslbctl.connection import socket_discovery as instance_module
 from dnslbctl.connection.socket_discovery import (
     choose_instance,
-    find_instance,
+    find_installation,
     find_process,
     find_sockets,
     search_directories,
@@ -86,7 +86,7 @@ def test_error_for_no_socket_lists_the_searched_directories(
     directories = [str(tmp_path), str(tmp_path / "none")]
     monkeypatch.setattr(instance_module, "search_directories", lambda environ, uid: directories)
     with pytest.raises(Unreached) as exc_info:
-        find_instance({}, 1)
+        find_installation({}, 1)
     assert f"no socket found in {tmp_path}, {tmp_path}/none; is dnslb running?" in str(
         exc_info.value
     )
