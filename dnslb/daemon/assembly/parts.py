@@ -26,6 +26,7 @@ from dnslb.daemon.alerting.steering_watch import SteeringWatch
 from dnslb.daemon.assembly.active_settings import ActiveSettings
 from dnslb.daemon.assembly.lifecycle import Lifecycle
 from dnslb.daemon.commands.forecast_runner import ForecastRunner
+from dnslb.daemon.commands.pool_deletion import PoolDeletionCheck
 from dnslb.daemon.commands.submit import DaemonOperations, LeaderRoutedOperations
 from dnslb.daemon.coordinators.registry import make_coordinator
 from dnslb.daemon.event_loop import CommitQueue, Mailbox, Reconciler, ZoneDispatcher
@@ -212,6 +213,7 @@ class InstanceParts:
             self.dispatcher.query_name_servers,
             self.dispatcher.refresh_name_servers,
             ForecastRunner(core, clock).forecast,
+            PoolDeletionCheck(self.providers.bundles, self.dispatcher.query_name_servers).check,
         )
         self.credential_watch = CredentialWatch(config, self.status, self._end_backoff)
 

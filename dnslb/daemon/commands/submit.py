@@ -50,8 +50,8 @@ PENDING_COMMANDS_MAX = 100
 CHECK_S_MAX = 5.0
 FIRST_RESULTS_S_MAX = 30.0
 """The longest time for which a drain without ``--yes`` waits for the first check results."""
-_FIRST_RESULTS_SHARE = 0.8
-"""The share of a drain's timeout that it may spend on that wait."""
+_PREPARATION_SHARE = 0.8
+"""The share of a command's timeout that it may spend before it reaches the controller."""
 REPORT_DELAY_S_MAX = 0.5
 """The time allowed for a health check result to appear in the status."""
 
@@ -69,11 +69,13 @@ class DaemonOperations:
         query_name_servers: QueryNameServers,
         refresh_name_servers: Callable[[str], None],
         forecast: Callable[[Sequence[Command]], Awaitable[CommandForecast]],
+        check_deletion: Callable[[str, Status, float], Awaitable[None]],
     ) -> None:
         """Create the command runner.
 
         ``check_endpoints`` health-checks the endpoints that match an operator's selector, and
         waits for the results. ``refresh_name_servers`` has a zone's name servers looked up again.
+        ``check_deletion`` raises `CommandRefused` if a name's records must not be deleted.
         """
         self.status = status
         self.log = log
@@ -87,6 +89,7 @@ class DaemonOperations:
         )
         self._refresh_name_servers = refresh_name_servers
         self._forecast = forecast
+        self._check_deletion = check_deletion
         self._ticket_counter = count(1)
         self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
@@ -145,6 +148,9 @@ class DaemonOperations:
         timeout_notes: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as timeout_scope:
             await self._refresh_evidence(command, timeout_s)
+            if command.kind == "release" and command.delete and command.subjects:
+                limit_s = _PREPARATION_SHARE * timeout_s
+                await self._check_deletion(command.subjects[0], self.status.value, limit_s)
             # A command that a member of an older release forwarded has no stamp yet.
             stamp = earliest_stamp(command.stamp, self._make_stamp(received_at.boot))
             reply = await self._submit(replace(command, stamp=stamp))
@@ -211,7 +217,7 @@ class DaemonOperations:
         """
         limit_s = CHECK_S_MAX if command.insist else FIRST_RESULTS_S_MAX
         selector = normalize_selector(command.subjects[0])
-        with trio.move_on_after(min(limit_s, _FIRST_RESULTS_SHARE * timeout_s)):
+        with trio.move_on_after(min(limit_s, _PREPARATION_SHARE * timeout_s)):
             await self.status.wait_value(lambda status: _has_first_results(status, selector))
 
     async def _wait_for_propagation(

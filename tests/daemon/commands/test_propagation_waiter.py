@@ -111,6 +111,7 @@ class WaitRig:
             self.verifier.query_now,
             self.verifier.refresh_servers_nowait,
             FakeOperations(status).forecast,
+            pytest.fail,
         )
 
     async def _check_endpoints(self, selector: str) -> None:

@@ -58,6 +58,7 @@ async def test_drain_waits_for_first_health_checks(
         no_name_servers,
         pytest.fail,
         FakeOperations(status.value).forecast,
+        pytest.fail,
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(operations.perform, DRAIN_COMMAND, 30.0)
@@ -96,6 +97,7 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
         no_name_servers,
         pytest.fail,
         FakeOperations(status.value).forecast,
+        pytest.fail,
     )
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
     assert rechecked_selectors == ["192.0.2.1"]

@@ -28,6 +28,9 @@ IAD_POOL = LOCATIONS.partition("[steer.")[0]
 LUA_SETTINGS, GEOIP_SETTINGS = code_blocks(GUIDE_PATH, "ini")
 ZONE = "example.org"
 WWW = f"www.{ZONE}"
+NEW_POOL_NAME = f"new.pool.{ZONE}"
+FRA_POOL = POOLS.partition(f'[lb."{NEW_POOL_NAME}"]')[0]
+WITHOUT_CANARY = "\n".join(line for line in CANARY.splitlines() if NEW_POOL_NAME not in line)
 FRA_IP, IAD_IP, NEW_IP = ADDRESSES = ("192.0.2.1", "198.51.100.1", "192.0.2.9")
 MADRID, CHICAGO, ANKARA, TOKYO, UNLISTED = (f"198.18.{number}.0/24" for number in range(5))
 _LOCATIONS = {
@@ -118,6 +121,12 @@ class SteeringHarness(DaemonHarness):
         )
         assert result.returncode == exit_code, result.stdout + result.stderr
         return result.stdout + result.stderr
+
+    def refused_deletion(self, name: str) -> str:
+        """Run ``dnslbctl release --delete``, which must fail, and return its error."""
+        result = self.ctl("release", name, "--delete", "--yes")
+        assert result.returncode == 1, result
+        return result.stderr
 
     def wait_published(self, name: str, *addresses: str) -> None:
         self.wait(lambda: set(self.json(f"why/{name}.{ZONE}")["published"] or ()) == {*addresses})

@@ -21,6 +21,7 @@ from tests.system.guides.steering_harness import (
     CANARY,
     CHICAGO,
     FRA_IP,
+    FRA_POOL,
     GUIDE_PATH,
     IAD_IP,
     IAD_POOL,
@@ -29,10 +30,12 @@ from tests.system.guides.steering_harness import (
     MADRID,
     NEAREST_TABLES,
     NEW_IP,
+    NEW_POOL_NAME,
     POOLS,
     TOKYO,
     UNLISTED,
     VIEWS_TABLE,
+    WITHOUT_CANARY,
     WWW,
     ZONE,
     SteeringHarness,
@@ -163,6 +166,22 @@ def querying(port: int, name: str) -> Iterator[Counter[str]]:
         finally:
             stop.set()
             future.result()
+
+
+@each_record_form
+def test_pool_cannot_be_deleted_while_the_steering_record_uses_it(
+    harness: SteeringHarness, start_powerdns: StartPdns, version: str, name: str
+) -> None:
+    server = start_powerdns(version)
+    harness.start_with(powerdns_toml(server), POOLS)
+    harness.write(POOLS, CANARY.replace(WWW, name))
+    harness.steer("apply", "--yes")
+    harness.reload(FRA_POOL, WITHOUT_CANARY.replace(WWW, name))
+    assert f"run dnslb steer apply {name} " in harness.refused_deletion(NEW_POOL_NAME.upper() + ".")
+    assert resolve(server.port, NEW_POOL_NAME) == NEW_IP
+    harness.steer("apply", "--yes")
+    assert harness.ctl("release", NEW_POOL_NAME, "--delete", "--yes").returncode == 0
+    harness.wait(lambda: (NEW_POOL_NAME, "A") not in server.records(ZONE))
 
 
 @each_record_form

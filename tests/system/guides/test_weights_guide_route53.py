@@ -16,11 +16,14 @@ from tests.providers.route53.harness import use_fake_aws_credentials
 from tests.system.guides.steering_harness import (
     CANARY,
     FRA_IP,
+    FRA_POOL,
     IAD_IP,
     IAD_POOL,
     LOCATIONS,
     NEW_IP,
+    NEW_POOL_NAME,
     POOLS,
+    WITHOUT_CANARY,
     WWW,
     ZONE,
     SteeringHarness,
@@ -92,6 +95,20 @@ def test_each_policy_replaces_the_previous_records_in_one_batch(
     harness.steer("undo", WWW, "--yes")
     assert aws.rrsets()[WWW, "A"] == (60, [FRA_IP, IAD_IP])
     assert aws.rrsets()[WWW, "TXT"] == (60, ['"kept"'])
+
+
+def test_pool_cannot_be_deleted_while_an_alias_points_to_it(
+    aws: MotoRoute53, harness: SteeringHarness
+) -> None:
+    harness.start_with(route53_toml(aws), POOLS)
+    harness.write(POOLS, CANARY)
+    harness.steer("apply", "--yes")
+    harness.reload(FRA_POOL, WITHOUT_CANARY)
+    assert f"run dnslb steer apply {WWW} " in harness.refused_deletion(NEW_POOL_NAME)
+    assert aws.rrsets()[NEW_POOL_NAME, "A"] == (60, [NEW_IP])
+    harness.steer("apply", "--yes")
+    assert harness.ctl("release", NEW_POOL_NAME, "--delete", "--yes").returncode == 0
+    harness.wait(lambda: (NEW_POOL_NAME, "A") not in aws.rrsets())
 
 
 @pytest.mark.parametrize("protects_targets", [False, True])
