@@ -104,9 +104,14 @@ def files_since(
 
 
 def _read_header(path: Path) -> HeaderLine | None:
-    """Return a file's header, or None if nothing was written to it. Raises `UnreadableLine`."""
+    """Return a file's header; None if it has expired, or is not written yet.
+
+    Raises `UnreadableLine`.
+    """
     first_line = next(read_raw_lines(path, include_partial=is_closed(path)), None)
     if first_line is None:
+        if is_closed(path) and path.exists():
+            raise UnreadableLine("the file is empty")
         return None
     if not isinstance(header := _decode(first_line), HeaderLine):
         raise UnreadableLine("the header line is missing")

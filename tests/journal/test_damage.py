@@ -198,3 +198,19 @@ async def test_file_missing_between_two_others_is_reported_as_a_gap(recording, t
     assert not (await queries.query_events(last_file.header.wall, [])).missing
     first_file.path.unlink()  # The oldest files expire, which is no gap.
     assert "gap" not in (await queries.query_events(0, [])).missing
+
+
+@pytest.mark.parametrize("content", [b"", gzip.compress(b"")], ids=["truncated", "compressed"])
+async def test_emptied_file_is_reported_as_a_gap(recording, tmp_path, content) -> None:
+    source, _ = recording
+    directory = shutil.copytree(source / "a", tmp_path / "a")
+    _, middle_file, last_file = readable_files(directory)
+    middle_file.path.write_bytes(content)
+    last_file.path.write_bytes(b"")  # The current file is empty for a moment after its creation.
+    archive = JournalArchive(directory)
+    warning = (await HistoryQueries(archive).query_events(0, [])).missing
+    assert warning.startswith("the history has a gap")
+    assert f"{middle_file.path} (the file is empty)" in warning
+    assert str(last_file.path) not in warning
+    with pytest.raises(HistoryUnavailable, match="the next journal file cannot be read"):
+        archive.status_at(last_file.header.wall)
