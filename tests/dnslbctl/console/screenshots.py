@@ -1,8 +1,9 @@
 """Regenerates the screenshots in docs/console/: `python tests/dnslbctl/console/screenshots.py`.
 
 This is not a test. It starts a three-member cluster, BIND and web servers on loopback, stops some
-of the web servers, and captures the console. With `--incidents DIR`, it instead saves the screens
-of test_incidents.py to that directory: in colour, in monochrome, and in the light theme.
+of the web servers, and captures the console. With `--only NAME`, it saves only that screenshot.
+With `--incidents DIR`, it instead saves the screens of test_incidents.py to that directory: in
+colour, in monochrome, and in the light theme.
 """
 
 from __future__ import annotations
@@ -153,13 +154,16 @@ def capture_incidents(directory: Path) -> int:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--incidents", type=Path, metavar="DIR")
-    if (directory := parser.parse_args().incidents) is not None:
-        sys.exit(capture_incidents(directory))
+    parser.add_argument("--only", choices=[screenshot.name for screenshot in SCREENSHOTS])
+    args = parser.parse_args()
+    if args.incidents is not None:
+        sys.exit(capture_incidents(args.incidents))
+    screenshots = [screenshot for screenshot in SCREENSHOTS if args.only in (None, screenshot.name)]
     with (
         tempfile.TemporaryDirectory() as temp_dir,
         cluster_with_incident(Path(temp_dir)) as socket_path,
     ):
-        for screenshot in SCREENSHOTS:
+        for screenshot in screenshots:
             capture_screenshot(screenshot, socket_path)
             print(f"docs/console/{screenshot.name}.svg")
 
