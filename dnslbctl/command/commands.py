@@ -207,7 +207,7 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
             f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale_warning)}\n"
         )
     if not session.json:
-        message = f"saved {output.sanitize(path)}; to restore it, use dnslb raft recover --from"
+        message = f"saved {output.sanitize(path)}; to restore it, see dnslb raft recover --help"
         streams.print_lines([message])
     return 0
 

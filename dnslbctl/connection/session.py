@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import encode
@@ -35,7 +35,7 @@ COMMAND_TIMEOUT_S = 30.0
 class CommandSession:
     """The context of one command: its arguments, its client for the daemon, and its output.
 
-    With `should_warn`, a world-readable private key or a doubtful socket causes a warning.
+    With `should_warn`, a world-readable private key causes a warning.
     """
 
     def __init__(self, invocation: cli.Invocation, *, should_warn: bool = True) -> None:
@@ -49,7 +49,6 @@ class CommandSession:
         self._client: Client | None = None
         self._found_sockets: list[str] = []
         """The sockets of the installation that a search has found; empty without a search."""
-        self._is_choice_checked = False
         self._timeout_start_mono = time.monotonic()
         """The monotonic time from which --timeout counts; a confirmation prompt resets it."""
 
@@ -113,9 +112,6 @@ class CommandSession:
         """
         client = self.client()
         client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)
-        if self._found_sockets and self._should_warn and not self._is_choice_checked:
-            self._is_choice_checked = True
-            self._warn_about_stopped_instance(client.path)
         return client
 
     def retry_client(self) -> Client:
@@ -123,17 +119,6 @@ class CommandSession:
         session = self.new_session()
         session._found_sockets = self._found_sockets
         return session.command_client()
-
-    def _warn_about_stopped_instance(self, path: str) -> None:
-        """Name the socket in use if the operator may have meant an instance that is restarting."""
-        from dnslbctl.connection import socket_discovery as sockets  # noqa: PLC0415
-
-        if leftovers := sockets.find_leftovers(os.environ, path):
-            warning = (
-                f"using {path}, but a stopped instance seems to have left {leftovers[0]}; select "
-                "an instance with --socket PATH, or remove that path if it is no longer used"
-            )
-            sys.stderr.write(f"dnslbctl: warning: {output.sanitize(warning)}\n")
 
     def console_clients(self) -> Sequence[Client]:
         """Return the clients for the console: a reachable one first, then the fallbacks.
@@ -156,7 +141,7 @@ class CommandSession:
             if "--address" in self.call.options:
                 return RemoteClient(members[0], timeout_s, credentials)
             return find_leader(members, timeout_s, credentials)
-        if path := self.call.options.get("--socket") or _named_socket(os.environ):
+        if path := self.call.options.get("--socket") or os.environ.get("DNSLB_SOCKET"):
             return Client(path, self._timeout_s)
         from dnslbctl.connection import socket_discovery as sockets  # noqa: PLC0415
 
@@ -216,16 +201,6 @@ class CommandSession:
             streams.write_bytes(encode(value) + b"\n")
         else:
             streams.print_lines(render_lines())
-
-
-def _named_socket(environ: Mapping[str, str]) -> str | None:
-    """Return the socket that the environment names, which rules out a search.
-
-    CONTROL_SOCKET is the daemon's own setting. A relative path in it starts at the daemon's working
-    directory, which is unknown here.
-    """
-    daemon_path = environ.get("CONTROL_SOCKET", "")
-    return environ.get("DNSLB_SOCKET") or (daemon_path if daemon_path.startswith("/") else None)
 
 
 def parse_members(text: str) -> list[str]:

@@ -6,7 +6,6 @@ never guesses: if they do not belong to one cluster, it lists them in an error.
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
 import stat
@@ -28,28 +27,6 @@ def find_installation(environ: Mapping[str, str], timeout_s: float) -> list[str]
     Raises `Unreached` or `Ambiguous`.
     """
     return _choose_sockets(_require_sockets(environ), timeout_s)
-
-
-def find_leftovers(environ: Mapping[str, str], used_path: str) -> list[str]:
-    """Return the stale sockets and empty directories that stopped instances have left."""
-    uid = os.geteuid()
-    directories = search_directories(environ, uid)
-    other_paths = (path for path in find_sockets(directories, uid) if path != used_path)
-    return [*filter(_is_stale, other_paths), *filter(_is_empty, directories)]
-
-
-def _is_stale(path: str) -> bool:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
-        sock.settimeout(PROBE_S)
-        return sock.connect_ex(path) == errno.ECONNREFUSED
-
-
-def _is_empty(directory: str) -> bool:
-    """Return whether a directory exists and has no socket."""
-    try:
-        return not any(name.endswith(".sock") for name in os.listdir(directory))
-    except OSError:
-        return False
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:

@@ -1,9 +1,8 @@
-"""A command does not silently go to another installation while its own socket is missing."""
+"""A command that knows its installation goes to no other while its own socket is missing."""
 
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -42,11 +41,10 @@ def other(tmp_path: Path) -> Iterator[Daemon]:
         yield daemon
 
 
-@pytest.mark.parametrize("variable", ["DNSLB_SOCKET", "CONTROL_SOCKET"])
 def test_socket_in_the_environment_has_no_fallback(
-    cli: CliRunner, other: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
+    cli: CliRunner, other: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv(variable, str(tmp_path / "own.sock"))
+    monkeypatch.setenv("DNSLB_SOCKET", str(tmp_path / "own.sock"))
     assert str(tmp_path / "own.sock") in cli.run_ctl_expecting_error(*PAUSE)[1]
     assert not other.fake_ops.commands
 
@@ -86,23 +84,6 @@ def test_retry_waits_for_the_installation_that_the_command_began_with(
         monkeypatch.setattr(command_request.time, "sleep", start_next_daemon)
         command_request.send_command(session, "drain", ["192.0.2.1"], wait=True, reason="disk")
     assert [len(daemon.fake_ops.commands) for daemon in daemons] == [0, 1]
-
-
-@pytest.mark.parametrize("leftover", ["user", "user/a.sock"])
-def test_command_names_its_socket_if_another_instance_seems_to_be_stopped(
-    cli: CliRunner, other: Daemon, tmp_path: Path, leftover: str
-) -> None:
-    assert cli.ctl(*PAUSE)[::2] == (0, "")
-    (tmp_path / "user").mkdir()
-    if leftover.endswith(".sock"):
-        with socket.socket(socket.AF_UNIX) as sock:
-            sock.bind(str(tmp_path / leftover))
-    exit_code, _, stderr = cli.ctl(*PAUSE)
-    assert exit_code == 0
-    assert stderr.count(f"using {other.path}") == 1
-    assert f"{tmp_path / leftover};" in stderr
-    assert cli.ctl("overrides")[::2] == (0, "")
-    assert cli.ctl("--socket", str(other.path), *PAUSE)[::2] == (0, "")
 
 
 async def test_plan_uses_only_the_configured_socket(other: Daemon, tmp_path: Path) -> None:
