@@ -233,7 +233,9 @@ def test_life_of_a_name_behind_traefik_has_true_events_and_no_page(
     expect("Ingress", published, FRA_IP)
     command_line, *documented_lines = EVENTS_SESSION.replace("192.0.2.1", FRA_IP).splitlines()
     printed = fra.kube.run(*command_line.split()[1:]).stdout
-    assert set(documented_lines) <= set(printed.splitlines()), printed
+    # A check that ran before Traefik had the route adds an Event, which widens the columns.
+    printed_rows = [line.split() for line in printed.splitlines()]
+    assert all(line.split() in printed_rows for line in documented_lines), printed
 
     fra.scale(0, pod_port)
     cause = rf"{FRA_IP} at site fra .* HTTP 404\. Check that the backend Service has ready pods"

@@ -53,7 +53,7 @@ class ObservedDeployment:
 
         self.cluster.wait(check_invariants_and_condition)
 
-    def assert_converged(self) -> None:
+    def assert_converged(self, *lasting_kinds: str) -> None:
         """Check that all members run and agree, all endpoints are published, and nothing else
         changed.
         """
@@ -66,11 +66,11 @@ class ObservedDeployment:
                 self.wait(lambda state=endpoint_state: not state.published)  # type: ignore[misc]
                 self.observer.recover_endpoint(address)
         self.wait(lambda: self.observer.is_settled)
-        self.wait(self.members_agree)
+        self.wait(lambda: self.members_agree(*lasting_kinds))
         assert self.dns_setup.foreign() == self.foreign_records
 
-    def members_agree(self) -> bool:
-        """Return whether all members report the same leader and term, and none needs attention."""
+    def members_agree(self, *lasting_kinds: str) -> bool:
+        """Return whether all members report one leader and term, and only these kinds of alerts."""
         try:
             statuses = [self.cluster.status(name) for name in self.cluster.hosts_by_name]
         except Failed:
@@ -85,7 +85,7 @@ class ObservedDeployment:
             == 1
             and [status["role"] for status in statuses].count("leader") == 1
             and all(
-                alert["kind"] == "drift-restored"
+                alert["kind"] in ("drift-restored", *lasting_kinds)
                 for status in statuses
                 for alert in status["attention"]
             )
@@ -222,15 +222,15 @@ def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(
     injector, deadline = FaultInjector(deployment, seed), time.monotonic() + LONG_RUN_S
     while time.monotonic() < deadline:
         injector.step()
-    check_recovery(injector)
+    check_recovery(injector, "unstable")  # Each server has failed again and again.
 
 
-def check_recovery(injector: FaultInjector) -> None:
+def check_recovery(injector: FaultInjector, *lasting_kinds: str) -> None:
     deployment = injector.deployment
     injector.recover_members()
-    deployment.assert_converged()
+    deployment.assert_converged(*lasting_kinds)
     check_stale_write(deployment)
-    deployment.assert_converged()
+    deployment.assert_converged(*lasting_kinds)
     print_stats(deployment, injector)
 
 

@@ -105,8 +105,8 @@ class MultiHostDeployment:
             status = self.cluster.status(name)
             print(name, status["role"], status["term"], status["attention"])
 
-    def assert_converged(self) -> None:
-        """Check that all members report the same leader, and that none needs attention."""
+    def assert_converged(self, *lasting_kinds: str) -> None:
+        """Check that all members report the same leader, and no alert but ``lasting_kinds``."""
 
         def members_agree() -> bool:
             statuses = [self.cluster.status(name) for name in MEMBERS]
@@ -119,7 +119,7 @@ class MultiHostDeployment:
                 )
                 == 1
                 and all(
-                    alert["kind"] == "drift-restored"
+                    alert["kind"] in ("drift-restored", *lasting_kinds)
                     for status in statuses
                     for alert in status["attention"]
                 )
@@ -298,9 +298,9 @@ def test_dns_responses_stay_correct_under_random_partitions(
         if not endpoint_state.is_up:
             deployment.wait(lambda state=endpoint_state: not state.published)  # type: ignore[misc]
             deployment.observer.recover_endpoint(address)
-    deployment.assert_converged()
+    deployment.assert_converged("unstable")  # Each server has failed again and again.
     stats = deployment.observer.stats
-    print(f"{fault_count} blows, {stats.response_count} answers, terms {stats.terms}")
+    print(f"{fault_count} faults, {stats.response_count} answers, terms {stats.terms}")
 
 
 def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
