@@ -12,17 +12,23 @@ import tempfile
 from collections import Counter, deque
 from collections.abc import Iterator
 from dataclasses import is_dataclass
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 from unittest import mock
 
 from dnslb.api.alert_key import AlertKey
+from dnslb.election import state_codec
+from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.model.caches import clear_caches
 from tests.churn.simulated import run_simulated_churn
 from tests.churn.workload import Churn
 
 ROUNDS_PER_HALF = 24
 """A multiple of the workload's periods, so that both counts see the same moment of the churn."""
+_ROUNDS_PER_TRANSFER = 4
+"""After six transfers, the same member leads again, whether two or three of them take turns."""
+RAFT_ENTRIES_PER_SNAPSHOT = 100
 _ROUND_S = 40
 """The first half must outlast what the state remembers: withdrawals, for 11 minutes."""
 _CONTAINER_TYPES = (dict, list, set, frozenset, deque, tuple)
@@ -31,7 +37,11 @@ _DEQUE_LENGTH_MAX = 1000
 _SMALL_LIMITS = {
     "dnslb.control.history.load_recent_changes.RECENT_CHANGES_MAX": 20,
     "dnslb.daemon.observe.event_log.EventLog.__init__.__defaults__": (50,),
+    "dnslb.decide.status.balancer_views._DECISIONS_KEPT_MAX": 4,
     "dnslb.decide.status.change_history.FINISHED_CHANGES_MAX": 20,
+    "dnslb.election.raft.member_assembly.RaftSettings": partial(
+        RaftSettings, compact_after=RAFT_ENTRIES_PER_SNAPSHOT, keep_entries=10
+    ),
     "dnslb.model.caches.SPARE_ENTRIES_MAX": 4,
     "dnslb.model.operator_commands.HISTORY_MAX": 8,
     "dnslb.verify.answer_history.SPARE_ENTRIES_MAX": 4,
@@ -88,14 +98,24 @@ def main() -> None:
     samples = []
 
     def on_round(churn: Churn) -> None:
-        if churn.round % ROUNDS_PER_HALF == 0:
-            samples.append(count_retained())
+        if churn.round % ROUNDS_PER_HALF:
+            return
+        if member_count > 1:
+            # It has the records of the last snapshot, whose age differs between the two counts.
+            state_codec._row_encoder = state_codec._RowEncoder()
+        samples.append(count_retained())
 
     for target, limit in _SMALL_LIMITS.items():
         mock.patch(target, limit).start()
     with tempfile.TemporaryDirectory() as name:
         run_simulated_churn(
-            Path(name), member_count, 2 * ROUNDS_PER_HALF, _ROUND_S, interval_s=5, on_round=on_round
+            Path(name),
+            member_count,
+            2 * ROUNDS_PER_HALF,
+            _ROUND_S,
+            interval_s=5,
+            rounds_per_transfer=_ROUNDS_PER_TRANSFER,
+            on_round=on_round,
         )
     print(json.dumps(samples))
 

@@ -29,6 +29,7 @@ def run_simulated_churn(
     round_s: float,
     *,
     interval_s: int,
+    rounds_per_transfer: float = 2.5,
     on_round: Callable[[Churn], None] = lambda churn: None,
 ) -> None:
     """Run the rounds, and check after each that DNS has followed it.
@@ -66,7 +67,9 @@ def run_simulated_churn(
                 end_time = trio.current_time() + round_s
                 churn.advance()
                 await configure()
-                errors = await churn.operate(simulation.members, simulation.request)
+                errors = await churn.operate(
+                    simulation.members, simulation.request, rounds_per_transfer
+                )
                 assert not errors, errors
                 churn.write_targets()
                 await trio.sleep_until(end_time)

@@ -11,7 +11,7 @@ from collections import Counter
 import pytest
 
 from dnslb.model.caches import CacheKey
-from tests.churn.retained import count_retained
+from tests.churn.retained import RAFT_ENTRIES_PER_SNAPSHOT, count_retained
 from tests.tidy import ROOT
 
 GROWTH_MAX = 5
@@ -33,6 +33,9 @@ def test_no_object_or_container_grows_under_churn(member_count: int) -> None:
     result = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True)
     half, end = map(Counter, json.loads(result.stdout))
     assert end["Controller"] == member_count
+    # The Raft log grows until the next snapshot, so it has a limit instead.
+    for key in ("RaftEntry", "RaftLog._entries"):
+        assert end.pop(key, 0) <= member_count * 2 * RAFT_ENTRIES_PER_SNAPSHOT
     assert growth_between(half, end) == {}
 
 

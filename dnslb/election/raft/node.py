@@ -156,9 +156,13 @@ class RaftNode:
         while True:
             while not self._is_snapshot_due:
                 await self._snapshot_waiters.park()
-            draft = self.member.compaction.draft_snapshot()
-            encoded_state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
-            self._execute_effects(self.member.compact(draft, encoded_state, self._now()))
+            await self._take_snapshot()
+
+    async def _take_snapshot(self) -> None:
+        """Take one snapshot. In the loop, the draft would keep an old state until the next one."""
+        draft = self.member.compaction.draft_snapshot()
+        encoded_state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
+        self._execute_effects(self.member.compact(draft, encoded_state, self._now()))
 
     @property
     def _is_snapshot_due(self) -> bool:
