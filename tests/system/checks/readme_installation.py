@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import threading
+import time
 import tomllib
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -31,6 +32,10 @@ class WebServer:
     def __init__(self, directory: Path, address: str, netns: NetNamespace) -> None:
         self.address = address
         self.error_share = 0.0
+        self.failing_turns: tuple[int, ...] | None = None
+        """If set, which of every ten regular checks fail. Only retries then fail at random."""
+        self._turn = 0
+        self._last_request_at = 0.0
         self._directory = directory
         self._netns = netns
         self._random = random.Random(address)
@@ -40,12 +45,22 @@ class WebServer:
             self._application = ThreadingHTTPServer(("127.0.0.1", 0), self._handler_class())
         threading.Thread(target=self._application.serve_forever, daemon=True).start()
 
+    def _should_fail(self) -> bool:
+        # The members take turns, over 3 s apart, whereas a retry follows within a second.
+        now = time.monotonic()
+        is_regular = now - self._last_request_at > 2
+        self._last_request_at = now
+        if self.failing_turns is None or not is_regular:
+            return self._random.random() < self.error_share
+        self._turn += 1
+        return self._turn % 10 in self.failing_turns
+
     def _handler_class(self) -> type[BaseHTTPRequestHandler]:
         server = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                if server._random.random() >= server.error_share:
+                if not server._should_fail():
                     with suppress(ConnectionError):  # nginx has been killed.
                         self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok")
 

@@ -12,7 +12,6 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.patience import WAIT_TIMEOUT_S
 from tests.system.checks.readme_installation import ReadmeInstallation
 
 WARNING_S = 360
@@ -80,9 +79,11 @@ def assert_one_warning(site, server, counts):
 
 
 def server_fails_30_percent_of_requests(site):
+    """Each member sees 30%. With random errors, it may see far fewer, and then reports later."""
     server = site.servers[1]
     server.error_share = 0.3
-    site.wait(lambda: site.messages, WARNING_S + WAIT_TIMEOUT_S)
+    server.failing_turns = (0, 2, 4)
+    site.wait(lambda: site.messages, WARNING_S)
     time.sleep(QUIET_S)
     assert_one_warning(site, server, r"\d+ of the last \d+ http checks by agent m\d|voted it down")
 
