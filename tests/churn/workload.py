@@ -80,7 +80,7 @@ class Churn:
 
     @property
     def expected_records(self) -> dict[str, set[str]]:
-        """What DNS must return once it has followed this round."""
+        """The addresses that DNS must return once it has followed this round."""
         addresses = self._declared | {CONFIGURED_NAME: self._configured_address}
         absent = {*self.failed_addresses, self._drained_address}
         return {name: {STABLE_ADDRESS, address} - absent for name, address in addresses.items()}

@@ -79,7 +79,7 @@ class WatchdogReport:
 
 @dataclass(slots=True)
 class _NameState:
-    """What is kept about a name from one scan to the next."""
+    """The timers and cached health of a name, which last from one scan to the next."""
 
     timers: NameTimers = field(default_factory=NameTimers)
     current_health: CastHealthCache = field(default_factory=CastHealthCache)

@@ -230,12 +230,14 @@ def test_single_broken_link_does_not_stop_failovers(deployment: MultiHostDeploym
     It must not keep deposing leaders, or the leadership would move with each election.
     """
     leader = deployment.cluster.leader()
+    first_term = deployment.cluster.status(leader)["term"]
     routes = routes_between(leader, deployment.peers_of(leader)[0])
     deployment.network.partition(*routes)
     for _ in range(5):
         deployment.fail_endpoint("192.0.2.1")
         deployment.recover_endpoint("192.0.2.1")
-    print(f"terms {deployment.observer.stats.terms}")
+    # One election may move the leadership to the member that reaches both others.
+    assert deployment.cluster.status(leader)["term"] <= first_term + 1
     deployment.network.heal(*routes)
     deployment.assert_converged()
 
