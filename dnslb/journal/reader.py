@@ -24,6 +24,7 @@ from dnslb.journal.codec.line_format import (
     from_bytes,
 )
 from dnslb.journal.files import file_number, is_closed, list_journal_files, read_raw_lines
+from dnslb.net.system.path_checks import exists
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.reading")
@@ -110,7 +111,7 @@ def _read_header(path: Path) -> HeaderLine | None:
     """
     first_line = next(read_raw_lines(path, include_partial=is_closed(path)), None)
     if first_line is None:
-        if is_closed(path) and path.exists():
+        if is_closed(path) and exists(path):
             raise UnreadableLine("the file is empty")
         return None
     if not isinstance(header := _decode(first_line), HeaderLine):
