@@ -7,7 +7,6 @@ rebuilt only when it changes.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
-from functools import partial
 from itertools import chain
 from types import MappingProxyType
 
@@ -16,7 +15,6 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import PlanProblem
-from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.status.alerts import readiness
 from dnslb.decide.status.alerts.balancers import (
     check_detection_alert,
@@ -25,6 +23,7 @@ from dnslb.decide.status.alerts.balancers import (
 )
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.status.alerts.update_obstacles import UpdateObstacles
 from dnslb.decide.status.alerts.zones import (
     propagation_alerts,
     provider_failure_alerts,
@@ -65,6 +64,7 @@ class AlertCollector:
         """The failing zones of each provider, with the oldest failure first."""
         self._unwritable_zones: set[str] = set()
         """The zones with a failure that affects all their names."""
+        self._refused_ips_by_zone: dict[str, dict[str, frozenset[str]]] = {}
         self._outage_grouper = OutageGrouper()
         self._readiness_alerts = readiness.ReadinessAlertCache()
         self._held_alerts_cache_key = CacheKey()
@@ -113,10 +113,7 @@ class AlertCollector:
                 streaks_by_zone.pop(name, None)
         if failure is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = failure
-        is_unwritable = zone is not None and failure is not None and not zone.errors.refused_names
-        if is_unwritable != (name in self._unwritable_zones):
-            self._unwritable_zones ^= {name}
-            self._outages_cache_key = CacheKey()
+        self._update_zone_obstacles(name, None if failure is None else zone)
         alerts: list[StatusAlert] = []
         if zone is not None:
             alerts += zone_failure_alerts(zone, provider.name, now)
@@ -135,6 +132,18 @@ class AlertCollector:
         )
         removed_ips = zone.possibly_removed_addresses() if zone else {}
         self._outage_grouper.set_possibly_removed_ips(name, removed_ips)
+
+    def _update_zone_obstacles(self, name: str, failing_zone: ZoneState | None) -> None:
+        """Record what cannot be written to a zone; ``failing_zone`` is None if the zone works."""
+        is_unwritable = failing_zone is not None and not failing_zone.errors.refused_names
+        if is_unwritable != (name in self._unwritable_zones):
+            self._unwritable_zones ^= {name}
+            self._outages_cache_key = CacheKey()
+        refused_ips = failing_zone.errors.quarantine.refused_addresses if failing_zone else {}
+        if refused_ips != self._refused_ips_by_zone.pop(name, {}):
+            self._outages_cache_key = CacheKey()
+        if refused_ips:
+            self._refused_ips_by_zone[name] = refused_ips
 
     def update(
         self,
@@ -188,20 +197,17 @@ class AlertCollector:
         # thousands of DNS changes may await approval for hours.
         inputs = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
         if self._outages_cache_key.update(*inputs):
-            get_blocker = partial(self._blocked_update_reason, pauses, settings)
-            outages = self._outage_grouper.outage_alerts(held_by_id.values(), settings, get_blocker)
+            obstacles = UpdateObstacles(
+                settings,
+                pauses,
+                held_by_id.values(),
+                self._unwritable_zones,
+                self._refused_ips_by_zone,
+                has_store_error=any(alert.kind == Kind.STATE_STORE for alert in other_alerts),
+            )
+            outages = self._outage_grouper.outage_alerts(held_by_id.values(), settings, obstacles)
             self._alerts_with_outages = link_to_outages([*outages, *alerts])
         return self._with_start_times(self._alerts_with_outages, now)
-
-    def _blocked_update_reason(
-        self, pauses_by_scope: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
-    ) -> str:
-        """Return why a load balancer's records cannot be updated now, or "" if they can."""
-        if view.zone is None:
-            return ""
-        if find_pause(pauses_by_scope, view.zone, view.name, settings.provider_of(view.zone).name):
-            return "DNS updates are paused"
-        return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
 
     def _held_change_alerts(
         self, history: ChangeHistory, held_by_id: Mapping[str, HeldChange], settings: Settings

@@ -18,7 +18,6 @@ DnsStatus = Literal[
     "served",
     "all-down",
     "min-published",
-    "recovery",
     "absent",
     "unconfirmed",
     "unknown",
@@ -27,7 +26,7 @@ DnsStatus = Literal[
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
 have not been read, and "unconfirmed" that a write of unknown outcome may have added or removed it.
-An address that dnslb keeps in DNS on purpose has the reason as its status instead of "published".
+An address that dnslb keeps until another one recovers has the reason instead of "published".
 "served" means that the provider no longer has the address, but a name server is known to return it.
 """
 

@@ -22,7 +22,8 @@ from dnslb.decide.status.alerts.outage import (
     HeldWithdrawals,
     Outage,
 )
-from dnslb.decide.status.alerts.outage_text import BlockerGetter, build_outage_alert
+from dnslb.decide.status.alerts.outage_text import build_outage_alert
+from dnslb.decide.status.alerts.update_obstacles import UpdateObstacles
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import (
@@ -43,7 +44,6 @@ _DNS_STATUS_BY_RULE: Mapping[str, DnsStatus] = {
     "keep": "all-down",
     "all": "all-down",
     "min-published": "min-published",
-    "recovery": "recovery",
 }
 
 
@@ -173,7 +173,7 @@ class OutageGrouper:
     # ------------------------------------------------------------------------------------ alerts
 
     def outage_alerts(
-        self, held_changes: Iterable[HeldChange], settings: Settings, get_blocker: BlockerGetter
+        self, held_changes: Iterable[HeldChange], settings: Settings, obstacles: UpdateObstacles
     ) -> list[StatusAlert]:
         """Return a notice for each of the newest outages, with what it accounts for.
 
@@ -198,7 +198,7 @@ class OutageGrouper:
                 self._views_by_name,
                 totals,
                 settings=settings,
-                get_blocker=get_blocker,
+                obstacles=obstacles,
             )
             earlier = (subject for subject, parent in parents.items() if parent == outage.subject)
             covers = frozenset((*outage.by_lb, *outage.by_site, *held.ids, *earlier)) - covered

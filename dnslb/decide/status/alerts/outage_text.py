@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from heapq import nsmallest
 
@@ -17,6 +17,7 @@ from dnslb.api.approval_advice import (
 from dnslb.api.text import is_or_are, join_words, plural
 from dnslb.decide.status.alerts.balancers import published_suffix
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, FailureTotals, HeldWithdrawals, Outage
+from dnslb.decide.status.alerts.update_obstacles import UpdateObstacles
 from dnslb.decide.status.explanations import describe_override
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import Cordon
@@ -33,7 +34,6 @@ _PUBLISHED_REASONS: Mapping[str, str] = {
     "served": ", because a name server returns outdated records",
     "all-down": " as a last resort",
     "min-published": " to satisfy min-published",
-    "recovery": " to spread the load after a total outage",
 }
 """The statuses of addresses that are still in DNS, each with the phrase that explains it."""
 _STATUS_ORDER = (
@@ -47,9 +47,6 @@ _STATUS_ORDER = (
 )
 """The order in which an outage alert reports the DNS statuses."""
 
-BlockerGetter = Callable[[LoadBalancerView], str]
-"""Returns why a load balancer's records cannot be updated now, as a clause; "" if they can."""
-
 
 def build_outage_alert(
     outage: Outage,
@@ -58,13 +55,13 @@ def build_outage_alert(
     totals: FailureTotals,
     *,
     settings: Settings,
-    get_blocker: BlockerGetter,
+    obstacles: UpdateObstacles,
 ) -> StatusAlert:
     """Build an outage's alert, starting with the servers because narrow terminals truncate it.
 
     ``views`` and ``totals`` cover all load balancers.
     """
-    text = _OutageFormatter(outage, views, withdrawals, get_blocker)
+    text = _OutageFormatter(outage, views, withdrawals, obstacles)
     worst_names = outage.down_lbs or withdrawals.held_by_lb
     lb_names = _shown_names(worst_names or outage.by_lb)
     lead_in = ". There is"
@@ -130,7 +127,7 @@ class _OutageFormatter:
     outage: Outage
     views_by_name: Mapping[str, LoadBalancerView]
     holds: HeldWithdrawals
-    get_blocker: BlockerGetter
+    obstacles: UpdateObstacles
 
     @property
     def starts_with_server(self) -> bool:
@@ -303,13 +300,24 @@ class _OutageFormatter:
         shared_cause = ""
         for name, statuses in outage.by_lb.items():
             if pending_ips := {addr.address for addr in statuses if addr.status == "published"}:
-                view = self.views_by_name[name]
-                # An address that is still desired would stay in DNS regardless.
-                cause = self.get_blocker(view) if pending_ips.isdisjoint(view.desired) else ""
+                cause = self._cause_in_name(self.views_by_name[name], pending_ips)
                 if not cause or shared_cause not in ("", cause):
                     return ""
                 shared_cause = cause
-        return f", because {shared_cause}"
+        return shared_cause
+
+    def _cause_in_name(self, view: LoadBalancerView, addresses: set[str]) -> str:
+        """Return why a name's failed ``addresses`` are still in DNS, or "" if that is not known.
+
+        An obstacle comes before the grace period after a total outage, which ends by itself.
+        """
+        is_in_grace = view.rule == "recovery"
+        if not (is_in_grace or addresses.isdisjoint(view.desired)):
+            return ""  # They would stay in DNS without any obstacle.
+        if obstacle := self.obstacles.describe(view, addresses):
+            return f", because {obstacle}"
+        is_spreading_load = is_in_grace and set(view.published or ()) == set(view.desired)
+        return " to spread the load after a total outage" if is_spreading_load else ""
 
 
 def _has_single_address(outage: Outage) -> bool:
