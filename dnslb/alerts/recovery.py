@@ -20,6 +20,8 @@ RETURN_WINDOW_S = 600.0
 """An alert that fires again within this time has returned, even if its incident had resolved."""
 STARTUP_GRACE_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
+_INHERITED_S = 3.0
+"""For how long a new leader may still list the copies of its predecessor's alerts."""
 
 IsUnknown = Callable[[AlertKey, frozenset[str], bool], bool]
 """`may_still_be_true` for the current status."""
@@ -39,7 +41,7 @@ class RecoveryTimer:
     gone_from_mono: float = 0.0
     """When `is_gone` last became true."""
     has_fired: bool = False
-    """Whether this instance has seen it fire."""
+    """Whether this instance has detected it itself. Only then can it end early, or return."""
     addresses: frozenset[str] = frozenset()
 
     @property
@@ -50,12 +52,12 @@ class RecoveryTimer:
         """Return whether it is gone, and this instance has had time to detect it."""
         return self.is_gone and (self.has_fired or mono > self.counts_from_mono)
 
-    def record_firing(self) -> None:
+    def record_firing(self, *, may_be_inherited: bool = False) -> None:
         if self.is_gone and self.has_fired:
             self.returns = min(self.returns + 1, DOUBLINGS_MAX)
         self.gone_s = 0.0
         self.is_gone = False
-        self.has_fired = True
+        self.has_fired |= not may_be_inherited
 
 
 class RecoveryTimers:
@@ -64,6 +66,7 @@ class RecoveryTimers:
     def __init__(self, mono: float) -> None:
         self._timers: dict[AlertKey, RecoveryTimer] = {}
         self._updated_mono = mono
+        self._inherited_until_mono = mono + _INHERITED_S
 
     def __getitem__(self, key: AlertKey) -> RecoveryTimer:
         return self._timers[key]
@@ -88,7 +91,7 @@ class RecoveryTimers:
         self._updated_mono = mono
         for key, timer in list(self._timers.items()):
             if (problem := problems.get(key)) is not None:
-                timer.record_firing()
+                timer.record_firing(may_be_inherited=mono < self._inherited_until_mono)
                 timer.addresses = problem.addresses
             elif not is_unknown(key, timer.addresses):
                 timer.gone_from_mono = timer.gone_from_mono if timer.is_gone else mono

@@ -156,6 +156,35 @@ def test_time_to_resolve_doubles_with_each_return(poller, returns, quiet_s, lead
     assert poller.wait(1) == ["resolved www: all-down"]
 
 
+def test_alert_that_each_new_leader_detects_again_has_neither_ended_nor_returned(poller) -> None:
+    poller.fire(SERVER_SILENT_KEY)
+    poller.wait(CRITICAL_DELAY_S)
+    for _ in range(3):
+        poller = IncidentPoller(poller.log.incidents)
+        poller.fire(SERVER_SILENT_KEY)  # The copy that it had as a follower.
+        poller.wait(1)
+        poller.resolve(SERVER_SILENT_KEY)
+        poller.wait(10)
+        assert [incident.ended_wall for incident in poller.log.incidents] == [0]
+        poller.fire(SERVER_SILENT_KEY)
+        poller.wait(STARTUP_GRACE_S)
+    poller.resolve(SERVER_SILENT_KEY)
+    assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SUBJECT}: server-silent"]
+
+
+def test_return_in_the_first_minute_of_a_new_leader_counts(poller) -> None:
+    poller.fire(ALL_DOWN_KEY)
+    poller.wait(CRITICAL_DELAY_S)
+    poller = IncidentPoller(poller.log.incidents)
+    for down_s in (5, STARTUP_GRACE_S):
+        poller.fire(ALL_DOWN_KEY)
+        poller.wait(down_s)
+        poller.resolve(ALL_DOWN_KEY)
+        poller.wait(5)
+    assert poller.wait(RESOLVE_S) == []
+    assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
+
+
 @pytest.mark.parametrize(("up_s", "page_count"), [(105, 2), (400, 4), (610, 6)])
 def test_return_after_the_resolution_counts_for_ten_minutes(poller, up_s, page_count) -> None:
     for _ in range(6):
