@@ -158,6 +158,7 @@ class Controller:
             zones,
             store,
             self._writer.queue.held_changes,
+            self._writer.active_configuration,
             self._balancers.failures,
             self._leadership,
         )

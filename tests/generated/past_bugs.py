@@ -519,6 +519,19 @@ REGRESSION_SCENARIOS = {
         ),
         members=3,
     ),
+    "a leader with an old file calls a name down, and does not name that obstacle": Scenario(
+        1,
+        www_names(1, 2),
+        (
+            START_STEP,
+            fail(2, 1),
+            fail(1, 20),
+            Step("hold_back", wait=0),
+            Step("replace", 0, WWW, "3", 3),
+            Step("transfer", target="outdated"),
+        ),
+        members=3,
+    ),
     "the end of a total outage resolves the alert about a name server with only failed addresses": (
         Scenario(
             71,

@@ -65,6 +65,12 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     return full_digest + b"".join(sorted(digests.union(sources)))
 
 
+def _endpoint_digests(digests: bytes) -> set[bytes]:
+    """Split a result of `load_balancer_digests`, without the digest of the whole load balancer."""
+    step = _DIGEST_BYTES
+    return {digests[i : i + step] for i in range(step, len(digests), step)}
+
+
 def _deletion_digests(settings: Settings) -> dict[str, bytes]:
     """Return the digest of each table's ``delete-after``, which its templates do not have."""
     tables = (table for table in settings.name_tables if table.delete_after_s)
@@ -85,8 +91,7 @@ class _DigestComparison:
     def __init__(
         self, digests: bytes, lb: LoadBalancer, sources: tuple[EndpointSource, ...]
     ) -> None:
-        step = _DIGEST_BYTES
-        self._active_digests = {digests[i : i + step] for i in range(step, len(digests), step)}
+        self._active_digests = _endpoint_digests(digests)
         self._monitor_ids_by_addr: dict[str, list[str]] = {}
         fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
@@ -287,6 +292,17 @@ class ActiveConfigTracker:
         digests = self.active_digests
         key = self._key(name)
         return digests is not None and digests.prints.get(key) != self._local_digests.get(key)
+
+    def lacks_endpoints(self, name: str) -> bool:
+        """Return whether this instance leads without some of a load balancer's active endpoints.
+
+        An endpoint with another check or priority counts as missing.
+        """
+        if (digests := self.mismatched_config) is None:
+            return False
+        key = self._key(name)
+        own_digests = _endpoint_digests(self._local_digests.get(key, b""))
+        return not own_digests.issuperset(_endpoint_digests(digests.prints.get(key, b"")))
 
     def _key(self, name: str) -> str:
         """Return what stands for a name in the active configuration: itself, or its table.

@@ -273,6 +273,7 @@ class StatusBuilder:
             context,
             self._zones,
             self._plan_queue,
+            self._active_config,
             self._store.error,
             self._check_detector.problems_by_name,
             self._balancers.failures,

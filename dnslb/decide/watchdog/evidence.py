@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.balancer import Balancer
@@ -36,6 +37,7 @@ class Scan:
     dns: DnsView
     zones: ZoneRegistry
     store: StoreClient
+    active_config: ActiveConfigTracker
     leadership: LeadershipHistory
     wakeup: Wakeup
     """Collects the time of the next scan."""

@@ -17,6 +17,7 @@ import math
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.health.failure_clocks import FailureClocks
 from dnslb.decide.health.votes import VoteTally
@@ -93,12 +94,14 @@ class FailoverWatchdog:
         zones: ZoneRegistry,
         store: StoreClient,
         held_changes: Mapping[str, HeldChange],
+        active_config: ActiveConfigTracker,
         failures: FailureClocks,
         leadership: LeadershipHistory,
     ) -> None:
         self._zones = zones
         self._store = store
         self._held_changes = held_changes
+        self._active_config = active_config
         self._failures = failures
         self._leadership = leadership
         self.report = WatchdogReport()
@@ -129,9 +132,10 @@ class FailoverWatchdog:
             return
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
         stored = (self._store.operator, self._store.facts, changes_revision)
+        configs = (settings, self._active_config.mismatched_config)
         has_new_service = self._store.new_names.has_obsolete_marks
         health = (tally.states, tally.downs, self._failures.revision)
-        inputs = (health, settings, stored, leaders, has_new_service)
+        inputs = (health, configs, stored, leaders, has_new_service)
         if self._has_noted_change or inputs != self._inputs:
             self._changed_mono = min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._not_before_mono)
@@ -170,6 +174,7 @@ class FailoverWatchdog:
             dns=dns,
             zones=self._zones,
             store=self._store,
+            active_config=self._active_config,
             leadership=self._leadership,
             wakeup=Wakeup(context.now.mono),
         )

@@ -11,6 +11,7 @@ from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import (
     LeaseChanged,
+    MemberConfigsCompared,
     PublicationChecked,
     PublishStatus,
     SettingsChanged,
@@ -672,3 +673,41 @@ def test_unresponsive_name_server_fires_only_if_it_last_returned_the_address(was
     sentences = [alert.sentence for alert in failover_blocked_alerts(sim)]
     assert len(sentences) == was_outdated
     assert all("ns2 does not respond, and last returned outdated" in text for text in sentences)
+
+
+def sim_of_outdated_leader(active_lb, own_lb):
+    """Return a new leader with ``own_lb``, in a cluster whose active configuration differs."""
+    old_sim = healthy_sim(own_lb, digest="old")
+    old_sim.settings = settings(active_lb, digest="new")
+    old_sim.feed(SettingsChanged(old_sim.settings))
+    sim = ControllerSim(
+        settings(own_lb, digest="old"),
+        records=old_sim.records,
+        now=old_sim.now,
+        state=old_sim.state,
+    ).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    return sim
+
+
+def test_total_outage_under_a_leader_that_lacks_an_endpoint_names_its_configuration():
+    sim = sim_of_outdated_leader(make_balancer(WWW, A, B, IP_C), make_balancer(WWW, A, B))
+    assert sim.dns(WWW) == (A, B)
+    sim.vote_all("down")
+    alert = assert_fires_after(sim, 30)
+    assert alert.sentence.startswith(f"{A}, {B} are down and {WWW} has no other address in DNS")
+    assert "the leader's configuration lacks endpoints or checks" in alert.sentence
+    assert alert.next.startswith("give all members the same configuration")
+    sim.feed(MemberConfigsCompared("old"))
+    sim.wait(1)
+    assert failover_blocked_alerts(sim) == []
+
+
+@pytest.mark.parametrize("active_lb", [make_balancer(WWW, A, B, ttl=77), make_balancer(WWW, A)])
+def test_configuration_is_not_blamed_if_the_leader_has_all_endpoints(active_lb):
+    sim = sim_of_outdated_leader(active_lb, make_balancer(WWW, A, B))
+    assert sim.status.active_config is not None
+    sim.vote_all("down")
+    assert_no_failover_blocked_alert(sim)
+    assert "all-down" in sim.alert_kinds()

@@ -8,12 +8,17 @@ from dataclasses import dataclass
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.check_detection import DetectionProblem
 from dnslb.decide.health.failure_clocks import FailureClocks, Interruption
 from dnslb.decide.status.alerts.balancers import check_detection_alert
-from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
+from dnslb.decide.status.alerts.changes import (
+    held_change_alerts,
+    leader_lacks_endpoints_alert,
+    problem_alert,
+)
 from dnslb.decide.status.alerts.instance import state_store_alert
 from dnslb.decide.status.alerts.zones import (
     propagation_alerts,
@@ -46,6 +51,7 @@ class FailoverAlertBuilder:
     context: PassContext
     zones: ZoneRegistry
     plan_queue: PlanQueue
+    active_config: ActiveConfigTracker
     store_error: str | None
     detection_problems: Mapping[str, DetectionProblem]
     failures: FailureClocks
@@ -117,6 +123,9 @@ class FailoverAlertBuilder:
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
             yield from self._write_failure_causes(name, zone, held_changes)
+        view = self.context.balancers[name].view
+        if view is not None and view.state == "down" and self.active_config.lacks_endpoints(name):
+            yield leader_lacks_endpoints_alert()
 
     def _write_failure_causes(
         self, name: str, zone: ZoneState | None, holds: Sequence[HeldChange]
