@@ -166,7 +166,10 @@ class Archive(Protocol):
     """The files in which this object's queries skipped something, each with the first reason."""
 
     def for_query(self) -> Archive:
-        """Return an archive of the same journal, whose `damage` starts empty."""
+        """Return an archive of the same journal, whose `damage` starts empty.
+
+        It lists the files only once, so it must not be kept for a later query.
+        """
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
         """Return the status at a past time, and that instant on all three clocks."""

@@ -8,8 +8,8 @@ data from an earlier or later time instead. Damaged lines and files are skipped,
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
-from functools import partial
+from collections.abc import Callable, Collection, Iterator
+from functools import cache, partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -27,10 +27,10 @@ from dnslb.journal.files import file_number
 from dnslb.journal.health_timeline import TimelineBuilder
 from dnslb.journal.reader import (
     JournalFile,
-    files_since,
+    JournalListing,
     read_intact_lines,
     read_lines,
-    readable_files,
+    read_listing,
 )
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.summary import FileSummary, summary_of
@@ -55,10 +55,15 @@ class JournalArchive:
         self.unwritable_since_wall: float | None = None
         # The files in which this object's queries skipped something, each with the first reason.
         self.damage: dict[str, str] = {}
+        self._read_listing: Callable[[], JournalListing] = partial(read_listing, directory)
 
     def for_query(self) -> JournalArchive:
-        """Return an archive of the same journal, whose `damage` starts empty."""
+        """Return an archive of the same journal, whose `damage` starts empty.
+
+        It lists the files only once, so it must not be kept for a later query.
+        """
         archive = JournalArchive(self.directory)
+        archive._read_listing = cache(archive._read_listing)
         archive.unwritable_since_wall = self.unwritable_since_wall
         return archive
 
@@ -77,7 +82,7 @@ class JournalArchive:
                 f"no history is available after {to_time(since_wall)}, because journal writes "
                 "have been failing since then"
             )
-        files = readable_files(self.directory)
+        files = self._all_files()
         earlier_files = [file for file in files if file.header.wall <= wall]
         if not earlier_files:
             coverage = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
@@ -137,7 +142,7 @@ class JournalArchive:
         lbs = set[str]()
         cache_key = (state.settings, state.stored_state)
         names = state.settings.by_name.keys()
-        for file in readable_files(self.directory):
+        for file in self._all_files():
             for line in read_lines(file.path):
                 state.apply_line(line)
                 if isinstance(line, LoadBalancerLine) and state.published_ips(line) is not None:
@@ -154,12 +159,12 @@ class JournalArchive:
 
     def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""
-        return min((file.header.wall for file in readable_files(self.directory)), default=math.inf)
+        return min((file.header.wall for file in self._all_files()), default=math.inf)
 
     def managed_zones(self) -> set[str]:
         """Return the zones that have had a load balancer at any time that the journal covers."""
         zones: set[str] = set()
-        for file in readable_files(self.directory):
+        for file in self._all_files():
             state = ReconstructedState()
             for line in read_lines(file.path, ("lb", "state")):
                 if isinstance(line, LoadBalancerLine) and line.zone is not None:
@@ -213,7 +218,7 @@ class JournalArchive:
 
         Returns None if the process that was running at that time had not logged any election yet.
         """
-        files = [file for file in readable_files(self.directory) if file.header.wall <= wall]
+        files = [file for file in self._all_files() if file.header.wall <= wall]
         for file in reversed(files):
             terms = [
                 line.fields.get("term")
@@ -286,8 +291,11 @@ class JournalArchive:
         except OSError as error:
             on_skip(error.strerror or str(error))
 
+    def _all_files(self) -> list[JournalFile]:
+        return self._read_listing().files_since(-math.inf)
+
     def _files(self, since_wall: float, until_wall: float = math.inf) -> list[JournalFile]:
-        files = files_since(self.directory, since_wall, self._note_damage)
+        files = self._read_listing().files_since(since_wall, self._note_damage)
         return [file for file in files if file.header.wall <= until_wall + _LATE_LINE_S_MAX]
 
     def _summaries(self, files: list[JournalFile]) -> Iterator[tuple[JournalFile, FileSummary]]:

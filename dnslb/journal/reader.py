@@ -48,6 +48,34 @@ class JournalFile(NamedTuple):
     """Whether the file that follows this one is unreadable."""
 
 
+class JournalListing(NamedTuple):
+    """The files of a journal at one moment."""
+
+    readable: list[JournalFile]
+    """Those with a readable header, oldest first."""
+    errors_by_path: dict[Path, Exception]
+    """Why the others cannot be read. Of consecutive missing files, only the first is listed."""
+
+    def files_since(
+        self,
+        since_wall: float,
+        on_unreadable: Callable[[Path, str], None] = lambda path, reason: None,
+    ) -> list[JournalFile]:
+        """Return the file that was being written at time ``since_wall``, and all later files.
+
+        Unreadable and missing files are passed to ``on_unreadable`` instead, with the reason.
+        Raises `OSError` if that leaves no file because none can be opened.
+        """
+        earlier_count = sum(file.header.wall <= since_wall for file in self.readable)
+        files = self.readable[max(earlier_count - 1, 0) :]
+        for path, error in self.errors_by_path.items():
+            if isinstance(error, OSError) and not files:
+                raise error
+            if not earlier_count or path > files[0].path:
+                on_unreadable(path, getattr(error, "strerror", None) or str(error))
+        return files
+
+
 @contextmanager
 def translate_read_errors() -> Iterator[None]:
     """Convert an `OSError` from reading the journal into `HistoryUnavailable`."""
@@ -60,20 +88,11 @@ def translate_read_errors() -> Iterator[None]:
 
 def readable_files(directory: Path) -> list[JournalFile]:
     """Return the journal's files, oldest first, skipping those without a readable header."""
-    return files_since(directory, -math.inf)
+    return read_listing(directory).files_since(-math.inf)
 
 
-def files_since(
-    directory: Path,
-    since_wall: float,
-    on_unreadable: Callable[[Path, str], None] = lambda path, reason: None,
-) -> list[JournalFile]:
-    """Return the file that was being written at time ``since_wall``, and all later files.
-
-    Files without a readable header are passed to ``on_unreadable`` instead, with the reason, and so
-    is the first of any files that are missing between two others.
-    Raises `OSError` if that leaves no file because none can be opened.
-    """
+def read_listing(directory: Path) -> JournalListing:
+    """List the journal's files, and read the header of each."""
     files: list[JournalFile] = []
     errors_by_path: dict[Path, Exception] = {}
 
@@ -94,14 +113,7 @@ def files_since(
                 files.append(JournalFile(path, header))
         except (UnreadableLine, OSError) as error:
             note_error(path, error)
-    earlier_count = sum(file.header.wall <= since_wall for file in files)
-    files = files[max(earlier_count - 1, 0) :]
-    for path, read_error in errors_by_path.items():
-        if isinstance(read_error, OSError) and not files:
-            raise read_error
-        if not earlier_count or path > files[0].path:
-            on_unreadable(path, getattr(read_error, "strerror", None) or str(read_error))
-    return files
+    return JournalListing(files, errors_by_path)
 
 
 def _read_header(path: Path) -> HeaderLine | None:

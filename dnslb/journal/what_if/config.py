@@ -34,7 +34,7 @@ from dnslb.journal.codec.line_format import (
 from dnslb.journal.codec.redaction import redact_monitors
 from dnslb.journal.failed_writes import WriteFailureSimulator
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.reader import files_since, read_lines
+from dnslb.journal.reader import read_lines, read_listing
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.what_if.simulated_controller import (
     SimulatedChange,
@@ -139,7 +139,7 @@ def simulate_what_if(
 
     Raises `HistoryUnavailable` if the journal does not cover that time.
     """
-    files = files_since(archive.directory, since_wall)
+    files = read_listing(archive.directory).files_since(since_wall)
     real_changes = archive.changes(since_wall)
     edits = [change for change in real_changes if change.cause == "drift"]
     run = _WhatIfRun(settings, archive.state_at(since_wall), WriteFailureSimulator(files), edits)
