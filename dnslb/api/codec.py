@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 
 BODY_BYTES_MAX = 64 * 1024 * 1024
 """The largest response that a client accepts; ample for 20,000 endpoints and 99 agents."""
@@ -54,10 +55,19 @@ def to_time(wall_s: float) -> str:
 
     Whole seconds are written without a fraction.
     """
-    cycle_count, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
-    utc_time = _EPOCH + timedelta(milliseconds=milliseconds)
-    text_after_year = utc_time.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
-    return f"{utc_time.year + cycle_count * _CYCLE_YEARS:04}{text_after_year.removesuffix('.000')}Z"
+    hour_count, milliseconds = divmod(round(wall_s * 1000), 3_600_000)
+    minute, milliseconds = divmod(milliseconds, 60_000)
+    second, milliseconds = divmod(milliseconds, 1000)
+    fraction = f".{milliseconds:03}" if milliseconds else ""
+    return f"{_date_and_hour(hour_count)}:{minute:02}:{second:02}{fraction}Z"
+
+
+@lru_cache(maxsize=256)
+def _date_and_hour(hour_count: int) -> str:
+    """Format an hour since the epoch as ``2026-01-31T03``. The cache holds those of a week."""
+    cycle_count, hours = divmod(hour_count, _CYCLE_S // 3600)
+    utc_time = _EPOCH + timedelta(hours=hours)
+    return f"{utc_time.year + cycle_count * _CYCLE_YEARS:04}-{utc_time:%m-%dT%H}"
 
 
 def from_time(text: str) -> float:

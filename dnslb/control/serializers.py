@@ -355,12 +355,13 @@ def change_message(change: ChangeView) -> messages.Change:
 
 
 def availability_message(stats: AvailabilityStats) -> messages.Availability:
+    uptime_ratio = stats.uptime_ratio
     withdrawal_s = stats.median_withdrawal_s
     return {
         "lb": stats.lb,
         "endpoint": stats.endpoint.removesuffix(f"={stats.address}") or None,
         "address": stats.address or None,
-        "available": None if stats.uptime_ratio is None else round(stats.uptime_ratio, 6),
+        "available": None if uptime_ratio is None else round(uptime_ratio, 6),
         "up_seconds": round(stats.up_s, 3),
         "down_seconds": round(stats.down_s, 3),
         "unknown_seconds": round(stats.unknown_s, 3),

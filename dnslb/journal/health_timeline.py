@@ -133,18 +133,23 @@ class TimelineBuilder:
             self._drain_starts.setdefault(key, max(change.wall, self._since_wall))
         elif key in self._drain_starts:
             self._end_drain(key, change.wall)
-        timeline = self.timelines_by_lb.setdefault(change.lb, {}).setdefault(change.endpoint_id, [])
-        if not timeline:
-            at_wall = max(change.since_wall, self._since_wall)
-        elif change.state == timeline[-1].state:
-            return
-        else:
+        timeline = self._open_timelines.get(key)
+        if timeline is None:
+            timelines_by_endpoint = self.timelines_by_lb.setdefault(change.lb, {})
+            timeline = timelines_by_endpoint.setdefault(change.endpoint_id, [])
+        if timeline:
+            last_wall, last_state = timeline[-1]
+            if change.state == last_state:
+                return
             # A failure dates from its address's, which may be older than this state.
             at_wall = change.wall if change.state == "down" else change.since_wall
             # Drop the previous state if it had zero duration or ended before the requested period.
-            if at_wall <= timeline[-1].wall:
-                at_wall = timeline.pop().wall
-        timeline.append(StateTransition(at_wall, change.state))
+            if at_wall <= last_wall:
+                at_wall = last_wall
+                timeline.pop()
+        else:
+            at_wall = max(change.since_wall, self._since_wall)
+        timeline.append((at_wall, change.state))
         if change.state is None:
             self._open_timelines.pop(key, None)
         else:
@@ -158,7 +163,8 @@ class TimelineBuilder:
     def close_timelines(self) -> None:
         """End all timelines and drains at the last recorded step; what follows is unknown."""
         for timeline in self._open_timelines.values():
-            timeline.append(StateTransition(max(self._last_step_wall, timeline[-1].wall), None))
+            last_wall, _ = timeline[-1]
+            timeline.append((max(self._last_step_wall, last_wall), None))
         self._open_timelines.clear()
         for key in [*self._drain_starts]:
             self._end_drain(key, self._last_step_wall)
@@ -167,17 +173,18 @@ class TimelineBuilder:
         """Shift the open timelines by a wall-clock jump, which preserves their durations."""
         for index, (lb, endpoint_id, start_wall, end_wall) in enumerate(self._ended_drains):
             timeline = self._open_timelines.get((lb, endpoint_id))
-            if timeline and end_wall and end_wall > timeline[_start_of_last_run(timeline)].wall:
+            if not (timeline and end_wall):
+                continue
+            run_start_wall, _ = timeline[_start_of_last_run(timeline)]
+            if end_wall > run_start_wall:
                 drain = DrainPeriod(lb, endpoint_id, start_wall + offset_s, end_wall + offset_s)
                 self._ended_drains[index] = drain
         self._drain_starts = {key: wall + offset_s for key, wall in self._drain_starts.items()}
         for timeline in self._open_timelines.values():
             start = _start_of_last_run(timeline)
-            timeline[start:] = [
-                StateTransition(t.wall + offset_s, t.state) for t in timeline[start:]
-            ]
+            timeline[start:] = [(wall + offset_s, state) for wall, state in timeline[start:]]
 
 
 def _start_of_last_run(timeline: list[StateTransition]) -> int:
     """Return the index from which a timeline has had a state without interruption."""
-    return next((i + 1 for i in reversed(range(len(timeline))) if timeline[i].state is None), 0)
+    return max((index + 1 for index, (_, state) in enumerate(timeline) if state is None), default=0)

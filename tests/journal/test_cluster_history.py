@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from dataclasses import replace
 from functools import partial
 from itertools import permutations
@@ -144,6 +145,18 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
         cluster.start_wall,
     )
     assert result.value
+    assert "could not query m1 (unreadable response" in result.missing
+
+
+@pytest.mark.parametrize("timelines", [b'{"a.org":{"":[[0,"wrong"]]}}', b"{"])
+def test_invalid_availability_response_names_the_member(cluster, timelines: bytes) -> None:
+    async def query_peers(path, parameters) -> MemberResponses:
+        reply = b'{"told":{"timelines":%s,"withdrawals":[]},"kept_since":0}' % timelines
+        return MemberResponses({"m1": zlib.compress(reply)}, {})
+
+    queries = HistoryQueries(JournalArchive(cluster.directory / "m2"), query_peers)
+    result = trio.run(queries.query_availability, cluster.start_wall, cluster.leader.now.wall)
+    assert {row["lb"] for row in result.value} == {NAME}
     assert "could not query m1 (unreadable response" in result.missing
 
 

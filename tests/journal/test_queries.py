@@ -530,5 +530,5 @@ def test_unknown_health_within_a_failure_is_not_downtime(tmp_path) -> None:
         sim.wait(10)
     endpoint_id = sim.settings.by_name[NAME].endpoints[1].id
     timeline = JournalArchive(tmp_path).health(0.0).timelines[NAME][endpoint_id]
-    transitions = [(entry.wall - failed_wall, entry.state) for entry in timeline[-3:]]
+    transitions = [(wall - failed_wall, state) for wall, state in timeline[-3:]]
     assert transitions == [(0, "down"), (10, "unknown"), (20, "down")]

@@ -9,6 +9,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
+from itertools import chain
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -68,7 +69,7 @@ def merge_health(histories: Sequence[HealthHistory], until_wall: float) -> Itera
             candidates = [by_endpoint[id_] for by_endpoint in lb_timelines if id_ in by_endpoint]
             transitions = candidates[0] if len(candidates) == 1 else merge_timelines(candidates)
             address = address_of(id_)
-            periods = _merge_drains(drains.get((lb, id_), ()), until_wall)
+            periods = _merge_drains(drains[lb, id_], until_wall) if (lb, id_) in drains else []
             times = sorted(withdrawal_times.get((lb, address), ()))
             yield HealthRecord(lb, id_, address, transitions, periods, times)
 
@@ -110,16 +111,7 @@ def _names_without_aliases(timelines: Sequence[Timelines]) -> list[str]:
 
 
 def _unique_keys(mappings: Iterable[Mapping[str, object]]) -> list[str]:
-    return [*dict.fromkeys(key for mapping in mappings for key in mapping)]
-
-
-class _Segment(NamedTuple):
-    """The start of a timeline segment, with the member that supplied its health state."""
-
-    start_wall: float
-    member: int
-    """Index of the member whose timeline supplies ``state``, or -1 if no member has one."""
-    state: VerdictState | None
+    return [*dict.fromkeys(chain.from_iterable(mappings))]
 
 
 def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[StateTransition]:
@@ -128,45 +120,52 @@ def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[Stat
     For each point in time, the state comes from the first timeline in ``timelines`` that has a
     state for it.
     """
-    segments: list[_Segment] = []
-    for segment in _iter_segments(timelines):
-        if len(segments) > 1 and _is_spurious_transition(segments[-2], segments[-1], segment):
-            segments.pop()
-        else:
-            segments.append(segment)
-    return [StateTransition(segment.start_wall, segment.state) for segment in segments]
+    merged: list[StateTransition] = []
+    # For each merged transition, the member that supplied its state.
+    members: list[int] = []
+    for at_wall, member, state in _merged_changes(timelines):
+        if len(merged) > 1:
+            # Members notice the same transition at slightly different times, so the merged timeline
+            # can briefly switch to another state and back. That is only an artifact of merging.
+            _, earlier_state = merged[-2]
+            last_wall, _ = merged[-1]
+            is_brief_switch = state == earlier_state and at_wall - last_wall < CLOCK_SKEW_S_MAX
+            if is_brief_switch and not members[-2] == members[-1] == member:
+                merged.pop()
+                members.pop()
+                continue
+        merged.append((at_wall, state))
+        members.append(member)
+    return merged
 
 
-def _iter_segments(timelines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
-    """Yield a segment whenever the merged state changes."""
+def _merged_changes(
+    timelines: Sequence[Sequence[StateTransition]],
+) -> Iterator[tuple[float, int, VerdictState | None]]:
+    """Yield the time, the supplying member and the new state whenever the merged state changes.
+
+    The member is an index into ``timelines``, or -1 if no member has a state.
+    """
     states: list[VerdictState | None] = [None] * len(timelines)
     ranks = [_RANK_BY_STATE[None]] * len(timelines)
     transitions = [
-        (wall, index, state) for index, line in enumerate(timelines) for wall, state in line
+        (wall, member, state) for member, line in enumerate(timelines) for wall, state in line
     ]
-    segment = None
-    best = len(timelines)
-    for at_wall, member_index, state in sorted(transitions, key=itemgetter(0)):
-        states[member_index] = state
-        ranks[member_index] = _RANK_BY_STATE[state]
-        if member_index > best and ranks[member_index] >= ranks[best]:
-            continue  # The usual case: an earlier member still supplies the state.
-        best = ranks.index(min(ranks))
-        if segment is None or segment.state != states[best]:
-            segment = _Segment(at_wall, -1 if states[best] is None else best, states[best])
-            yield segment
-
-
-def _is_spurious_transition(prev: _Segment, middle: _Segment, next_segment: _Segment) -> bool:
-    """Return whether the segment ``middle`` is only an artifact of merging several members'
-    timelines.
-
-    Members notice the same health transition at slightly different times, so the merged timeline
-    can briefly switch to another state and back.
-    """
-    is_short = next_segment.start_wall - middle.start_wall < CLOCK_SKEW_S_MAX
-    is_revert = prev.state == next_segment.state
-    return is_short and is_revert and len({prev.member, middle.member, next_segment.member}) > 1
+    transitions.sort(key=itemgetter(0))
+    merged_state: str | None = ""  # No state equals this, so the first one is always yielded.
+    best = 0
+    for at_wall, member, state in transitions:
+        previous_rank = ranks[best]
+        states[member] = state
+        ranks[member] = rank = _RANK_BY_STATE[state]
+        if member == best:
+            if rank > previous_rank:
+                best = ranks.index(min(ranks))
+        elif rank < previous_rank or (rank == previous_rank and member < best):
+            best = member
+        if states[best] != merged_state:
+            merged_state = states[best]
+            yield at_wall, -1 if merged_state is None else best, merged_state
 
 
 def summarize_health(record: HealthRecord, until_wall: float) -> AvailabilityStats:
@@ -174,7 +173,7 @@ def summarize_health(record: HealthRecord, until_wall: float) -> AvailabilitySta
     stats = AvailabilityStats(record.lb, record.endpoint_id, record.address)
     withdrawal_times = record.withdrawal_times
     index = 0
-    for at_wall, state in (*record.transitions, StateTransition(until_wall, None)):
+    for at_wall, state in (*record.transitions, (until_wall, None)):
         # Count a withdrawal that slightly precedes an outage as part of that outage. The leader may
         # have noticed the failure earlier than the member that recorded this timeline.
         cutoff_wall = at_wall if stats.outage_since is not None else at_wall - CLOCK_SKEW_S_MAX

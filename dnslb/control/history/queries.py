@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import dropwhile
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
 import msgspec
 import trio
@@ -41,7 +41,7 @@ from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
-from dnslb.model.votes.availability import HealthHistory
+from dnslb.model.votes.availability import DrainPeriod, HealthHistory, Timelines, Withdrawal
 from dnslb.ports import Archive
 
 log = logging.getLogger(__name__)
@@ -113,6 +113,27 @@ class _JournalResult(NamedTuple, Generic[T]):
     """When the journal starts; infinity if there is none."""
     damage: str
     """A warning that names the files in which something was skipped, or ""."""
+
+
+class _MemberHealth(TypedDict):
+    """Another member's health history."""
+
+    timelines: Timelines
+    drains: NotRequired[list[DrainPeriod]]
+    withdrawals: NotRequired[list[Withdrawal]]
+    changes: NotRequired[list[Any]]
+    """The DNS changes, which a member of 0.6.0 or earlier sends instead of its withdrawals."""
+
+
+class _HealthReply(TypedDict):
+    """A response to an availability query, which is large, and so is decoded in a single pass."""
+
+    told: _MemberHealth
+    kept_since: float
+    damage: NotRequired[str]
+
+
+_health_reply_decoder = msgspec.json.Decoder(_HealthReply)
 
 
 class HistoryQueries:
@@ -187,29 +208,35 @@ class HistoryQueries:
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[HealthRecord]]:
         """Return the history of each load balancer, followed by that of its endpoints."""
-        local = await self._query_journal(lambda archive: archive.health(since_wall))
-        parameters = {"since": to_time(since_wall), "withdrawals": "1"}
-        responses = await self._query_members(f"{PREFIX}/availability", parameters)
-
-        def build_records() -> list[HealthRecord]:
-            histories = [local.value, *map(_health_from_reply, responses.by_member.values())]
-            return [*merge_health(histories, now_wall)]
-
-        missing_data = "some outages and withdrawal times"
-        warning = responses.gap_warning(missing_data, local.damage, since_wall, local.oldest_wall)
-        return HistoryResult(await _run_in_thread(build_records), warning)
+        return await self._query_health(since_wall, now_wall, lambda record: record)
 
     async def query_availability(
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        records, warning = await self.query_health(since_wall, now_wall)
 
-        def build_rows() -> list[messages.Availability]:
-            all_stats = (summarize_health(record, now_wall) for record in records)
-            return [serializers.availability_message(stats) for stats in all_stats]
+        def to_row(record: HealthRecord) -> messages.Availability:
+            return serializers.availability_message(summarize_health(record, now_wall))
 
-        return HistoryResult(await _run_in_thread(build_rows), warning)
+        return await self._query_health(since_wall, now_wall, to_row)
+
+    async def _query_health(
+        self, since_wall: float, now_wall: float, convert: Callable[[HealthRecord], T]
+    ) -> HistoryResult[list[T]]:
+        """Merge the members' histories, and convert each record before building the next."""
+        local = await self._query_journal(lambda archive: archive.health(since_wall))
+        parameters = {"since": to_time(since_wall), "withdrawals": "1"}
+        responses = await self._query_members(
+            f"{PREFIX}/availability", parameters, _health_reply_decoder.decode
+        )
+
+        def merge_histories() -> list[T]:
+            histories = [local.value, *map(_health_from_reply, responses.by_member.values())]
+            return [*map(convert, merge_health(histories, now_wall))]
+
+        missing_data = "some outages and withdrawal times"
+        warning = responses.gap_warning(missing_data, local.damage, since_wall, local.oldest_wall)
+        return HistoryResult(await _run_in_thread(merge_histories), warning)
 
     async def query_events(
         self,
@@ -278,7 +305,12 @@ class HistoryQueries:
             log.warning("%s", damage)
         return _JournalResult(value, oldest_wall, damage)
 
-    async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
+    async def _query_members(
+        self,
+        path: str,
+        parameters: Mapping[str, str],
+        decode_json: Callable[[bytes], Any] = json.loads,
+    ) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
         payloads_by_member, errors_by_member = await self._send_query(path, parameters)
 
@@ -289,9 +321,9 @@ class HistoryQueries:
             oldest_wall = math.inf
             for name, payload in sorted(payloads_by_member.items()):
                 try:
-                    reply = _decompress_json(payload) if payload else None
+                    reply = decode_json(_decompress(payload)) if payload else None
                 # A leader that runs an older release responds in another format.
-                except (zlib.error, ValueError):
+                except (zlib.error, ValueError, msgspec.DecodeError):
                     errors_by_member[name] = (
                         "unreadable response; it may be running a different dnslb version"
                     )
@@ -404,15 +436,13 @@ def _run_local_query(
             raise HistoryUnavailable(f"unknown history query {'/'.join(segments)}")
 
 
-def _health_from_reply(reply: Mapping[str, Any]) -> HealthHistory:
+def _health_from_reply(reply: _MemberHealth) -> HealthHistory:
     withdrawals = withdrawals_in(reply["changes"]) if "changes" in reply else reply["withdrawals"]
-    return msgspec.convert(
-        (reply["timelines"], reply.get("drains", ()), withdrawals), HealthHistory
-    )
+    return HealthHistory(reply["timelines"], reply.get("drains", ()), withdrawals)
 
 
-def _decompress_json(data: bytes) -> Any:
-    return json.loads(zlib.decompressobj().decompress(data, RESPONSE_BYTES_MAX))
+def _decompress(data: bytes) -> bytes:
+    return zlib.decompressobj().decompress(data, RESPONSE_BYTES_MAX)
 
 
 def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _MemberExplanation:

@@ -8,16 +8,12 @@ from typing import NamedTuple
 
 from dnslb.model.votes.health import VerdictState
 
+StateTransition = tuple[float, VerdictState | None]
+"""A wall-clock time, and the health state that began then.
 
-class StateTransition(NamedTuple):
-    """A transition to a new health state at a wall-clock time.
-
-    The state is None while dnslb is not running or does not monitor the endpoint.
-    """
-
-    wall: float
-    state: VerdictState | None
-
+The state is None while dnslb is not running or does not monitor the endpoint. A week's query
+handles hundreds of thousands of these, and a named tuple is much slower to create and to unpack.
+"""
 
 Timelines = dict[str, dict[str, list[StateTransition]]]
 """State transitions by load balancer name and endpoint id.
@@ -92,24 +88,26 @@ class AvailabilityStats:
     @property
     def median_withdrawal_s(self) -> float | None:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
+        if not self.withdrawals_s:
+            return None
         from statistics import median  # noqa: PLC0415 - it takes 0.5 MB, and is rarely needed
 
-        return median(self.withdrawals_s) if self.withdrawals_s else None
+        return median(self.withdrawals_s)
 
     def record_transition(self, state: VerdictState | None, at_wall: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
-        elapsed_s = max(0.0, at_wall - self.state_since_wall)
-        match self.state:
-            case "up":
-                self.up_s += elapsed_s
-            case "unknown":
-                self.unknown_s += elapsed_s
-            case "down":
-                self.down_s += elapsed_s
-                self._current_outage_s += elapsed_s
-                self.longest_outage_s = max(self.longest_outage_s, self._current_outage_s)
-            case None:
-                pass
+        if (elapsed_s := at_wall - self.state_since_wall) > 0:
+            match self.state:
+                case "up":
+                    self.up_s += elapsed_s
+                case "unknown":
+                    self.unknown_s += elapsed_s
+                case "down":
+                    self.down_s += elapsed_s
+                    self._current_outage_s += elapsed_s
+                    self.longest_outage_s = max(self.longest_outage_s, self._current_outage_s)
+                case None:
+                    pass
         if state == "up":
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
