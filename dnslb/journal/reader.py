@@ -102,7 +102,8 @@ def read_listing(directory: Path) -> JournalListing:
             files[-1] = files[-1]._replace(is_next_unreadable=True)
 
     next_number = math.inf
-    for path in list_journal_files(directory):
+    paths = list_journal_files(directory)
+    for path in paths:
         # dnslb deletes only the oldest files, so it never leaves a hole in the numbers.
         if file_number(path) > next_number:
             missing_path = directory / f"{next_number:08}.jsonl.gz"
@@ -113,6 +114,9 @@ def read_listing(directory: Path) -> JournalListing:
                 files.append(JournalFile(path, header))
         except (UnreadableLine, OSError) as error:
             note_error(path, error)
+    # dnslb closes a file only after it has created the next one.
+    if paths and is_closed(paths[-1]):
+        note_error(directory / f"{next_number:08}.jsonl", UnreadableLine("the file is missing"))
     return JournalListing(files, errors_by_path)
 
 

@@ -200,6 +200,21 @@ async def test_file_missing_between_two_others_is_reported_as_a_gap(recording, t
     assert "gap" not in (await queries.query_events(0, [])).missing
 
 
+async def test_missing_newest_file_is_reported_as_a_gap(recording, tmp_path) -> None:
+    source, end_wall = recording
+    directory = shutil.copytree(source / "a", tmp_path / "a")
+    last_file = readable_files(directory)[-1]
+    last_file.path.unlink()
+    archive = JournalArchive(directory)
+    queries = HistoryQueries(archive)
+    rows, warning = await queries.query_availability(0, end_wall + 100)
+    assert f"{last_file.path} (the file is missing)" in warning
+    assert 20 < rows[0]["up_seconds"] <= 25  # The last known state is not extended to the present.
+    assert "the history has a gap" in (await queries.query_events(end_wall - 1, [])).missing
+    with pytest.raises(HistoryUnavailable, match="the next journal file cannot be read"):
+        archive.status_at(end_wall)
+
+
 @pytest.mark.parametrize("content", [b"", gzip.compress(b"")], ids=["truncated", "compressed"])
 async def test_emptied_file_is_reported_as_a_gap(recording, tmp_path, content) -> None:
     source, _ = recording
