@@ -23,6 +23,7 @@ import os
 import re
 import secrets
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -69,9 +70,14 @@ class Slot(NamedTuple):
 
 def encode_slot(capacity: int, sequence: int, value: bytes) -> bytes:
     """Encode a slot as its header and value, without padding to ``capacity``."""
+    return _slot_header(capacity, sequence, value) + value
+
+
+def _slot_header(capacity: int, sequence: int, value: bytes) -> bytes:
     header_fields = b"%010d %019d %010d" % (capacity, sequence, len(value))
-    digest = hashlib.blake2b(header_fields + value, digest_size=16).hexdigest()
-    return b"dnslb-slot 1 %b %b\n%b" % (header_fields, digest.encode(), value)
+    digest = hashlib.blake2b(header_fields, digest_size=16)
+    digest.update(value)
+    return b"dnslb-slot 1 %b %b\n" % (header_fields, digest.hexdigest().encode())
 
 
 def newest_slot(data: bytes) -> Slot | None:
@@ -112,6 +118,8 @@ class SlotFile:
         self._is_mirrored = True
         self._slot_capacity_bytes = 0
         self._own_stamp: FileStamp | None = None
+        # `mirror` repeats the last write, whose digest takes most of the CPU time.
+        self._slot_header = lru_cache(maxsize=1)(_slot_header)
 
     def read(self) -> bytes | None:
         """Return the stored value, or None if the file does not exist. Raises OSError.
@@ -243,7 +251,7 @@ class SlotFile:
         return None
 
     def _overwrite(self, descriptor: int, slot: Slot) -> None:
-        data = encode_slot(self._slot_capacity_bytes, slot.sequence, slot.value)
+        data = self._slot_header(self._slot_capacity_bytes, slot.sequence, slot.value) + slot.value
         _write_at(descriptor, data, slot.slot_index * self._slot_capacity_bytes)
         os.fdatasync(descriptor)
         self._own_stamp = FileStamp.from_stat(os.fstat(descriptor))

@@ -26,6 +26,7 @@ from dnslb.compat.stored_state import (
 )
 from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState, Pause
 from dnslb.model.state.facts import Facts
@@ -184,9 +185,7 @@ def _survives_round_trip(
     """Return whether the parts of a state that are not verified yet decode to the same value."""
     checkpoint = saved_state.state.checkpoint
     if previous is not None and (old_targets := previous.state.checkpoint.found):
-        changes = {
-            k: rows for k, rows in checkpoint.found.items() if old_targets.get(k) is not rows
-        }
+        changes = {k: checkpoint.found[k] for k in replaced_keys(old_targets, checkpoint.found)}
         checkpoint = replace(checkpoint, owned={}, found=changes)
         saved_state = replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
         content = _encoder.encode(_to_document(saved_state, b"[]"))
@@ -352,19 +351,24 @@ class _RowEncoder:
     """Encodes and verifies owned records, reusing the rows of the previous state and no others."""
 
     def __init__(self) -> None:
-        self._rows_by_key: Mapping[RRsetKey, tuple[OwnedRRset, bytes]] = {}
+        self._previous: tuple[dict[RRsetKey, OwnedRRset], dict[RRsetKey, bytes]] = {}, {}
 
     def encode(self, owned: Mapping[RRsetKey, OwnedRRset]) -> bytes:
-        old_rows = self._rows_by_key
-        rows = {}
-        for key, rrset in owned.items():
-            row = old_rows.get(key)
-            if row is None or row[0] is not rrset:
-                row = rrset, row[1] if row and row[0] == rrset else _encode_row(key, rrset)
-            rows[key] = row
-        # A ConfigMap stores a second document without records, which must not empty the cache.
-        self._rows_by_key = rows or old_rows
-        return b"[%b]" % b",".join([data for _, data in rows.values()])
+        if not owned:
+            # A ConfigMap stores a second document without records, which must not empty the cache.
+            return b"[]"
+        old_owned, old_rows = self._previous  # Other threads encode states too.
+        rows = old_rows.copy()
+        replaced = replaced_keys(old_owned, owned)
+        for key in replaced:
+            if old_owned.get(key) != owned[key]:
+                rows[key] = _encode_row(key, owned[key])
+        for key in removed_keys(old_owned, owned, replaced):
+            del rows[key]
+        if list(rows) != list(owned):
+            rows = {key: rows[key] for key in owned}
+        self._previous = dict(owned), rows
+        return b"[%b]" % b",".join(rows.values())
 
 
 _row_encoder = _RowEncoder()

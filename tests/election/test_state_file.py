@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import random
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -87,6 +88,21 @@ def test_only_changed_records_are_encoded_and_no_earlier_version_is_cached(monke
         assert from_bytes(to_bytes(state), "the file") == state
     labels = [call.args[0].name.partition(".")[0] for call in encode_row.call_args_list]
     assert labels == ["stable", "www", "www", "www"]
+
+
+def test_records_keep_their_values_and_order_whatever_was_encoded_before() -> None:
+    rng = random.Random(1)
+    keys = [RRsetKey(f"n{index}.example.org", "A") for index in range(4)]
+    rrsets = [OwnedRRset("example.org", 60, (f"192.0.2.{number}",)) for number in (1, 1, 2)]
+    owned: dict[RRsetKey, OwnedRRset] = {}
+    for _ in range(200):
+        key = rng.choice(keys)
+        if rng.random() < 0.6:
+            owned.pop(key, None)
+        if rng.random() < 0.7:
+            owned[key] = rng.choice(rrsets)
+        data = to_bytes(SavedState(StoredState(checkpoint=Checkpoint(owned))))
+        assert [*from_bytes(data, "the file").state.checkpoint.owned.items()] == [*owned.items()]
 
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:

@@ -59,6 +59,7 @@ from dnslb.journal.codec.line_format import (
 )
 from dnslb.journal.codec.redaction import redact_monitors, redact_settings
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
@@ -504,9 +505,9 @@ class EventEncoder:
             commands = commands[commands.index(old_history[-1]) + 1 :]
         state = replace(state, operator=replace(state.operator, history=commands))
         prev = old_checkpoint.owned
-        upserts = {k: rrset for k, rrset in checkpoint.owned.items() if prev.get(k) is not rrset}
-        keys = [] if prev is checkpoint.owned else sorted(prev.keys() - checkpoint.owned.keys())
-        delta = replace(checkpoint, owned=upserts)
+        upserted_keys = replaced_keys(prev, checkpoint.owned)
+        keys = sorted(removed_keys(prev, checkpoint.owned, upserted_keys))
+        delta = replace(checkpoint, owned={key: checkpoint.owned[key] for key in upserted_keys})
         if is_same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
             delta = replace(delta, precedent=ConfigDigests())
         self._has_active_config = True

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import chain, compress, repeat
-from operator import is_not
 from typing import Literal, NamedTuple
 
 from dnslb.api.alert_entry import Severity as Severity  # noqa: PLC0414 - re-exported
@@ -19,6 +17,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.changed_keys import replaced_keys
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
@@ -380,11 +379,7 @@ def changed_views(
     views: Mapping[str, LoadBalancerView], old_views: Mapping[str, LoadBalancerView]
 ) -> list[LoadBalancerView]:
     """Return the views that are new or have changed compared with ``old_views``, in order."""
-    # Both mappings usually have the same order, so a pairwise comparison skips thousands of
-    # unchanged views without a dictionary lookup for each.
-    differs_by_position = map(is_not, views.values(), chain(old_views.values(), repeat(None)))
-    candidates = compress(views.values(), differs_by_position)
-    return [view for view in candidates if old_views.get(view.name) is not view]
+    return [views[name] for name in replaced_keys(old_views, views)]
 
 
 @dataclass(frozen=True, slots=True)

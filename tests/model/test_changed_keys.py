@@ -1,0 +1,37 @@
+"""The shortcut for mappings in the same order never hides a difference."""
+
+from __future__ import annotations
+
+import random
+
+from dnslb.model.changed_keys import changed_keys, replaced_keys
+
+
+def random_mapping(rng, values):
+    keys = rng.sample("abcde", rng.randrange(6))
+    return {key: rng.choice(values) for key in (sorted(keys) if rng.random() < 0.5 else keys)}
+
+
+def test_results_equal_those_of_a_lookup_for_every_key():
+    rng = random.Random(1)
+    values = [[1], [1], [2]]  # The first two are equal, but not the same object.
+    for _ in range(2000):
+        old, new = random_mapping(rng, values), random_mapping(rng, values)
+        assert replaced_keys(old, new) == [key for key in new if old.get(key) is not new[key]]
+        assert changed_keys(old, new) == [
+            *(key for key in new if old.get(key) != new[key]),
+            *(key for key in old if key not in new),
+        ]
+
+
+def test_entries_that_kept_their_position_are_not_looked_up():
+    looked_up_keys = []
+
+    class WatchedDict(dict):
+        def get(self, key):
+            looked_up_keys.append(key)
+            return super().get(key)
+
+    old = WatchedDict(a=[1], b=[2], c=[3])
+    assert replaced_keys(old, {**old, "b": [4], "d": [5]}) == ["b", "d"]
+    assert looked_up_keys == ["b", "d"]
