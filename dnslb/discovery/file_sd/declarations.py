@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import NamedTuple
+
+import msgspec
 
 from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
 from dnslb.discovery.file_sd.labels import TargetGroupReader, TargetWarning, WarnCallback
@@ -20,8 +22,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.grouping import group_by
 from dnslb.net.system.yaml_nodes import NODES_MAX, Node, ParseDeadline, YamlFile
 
-_JSON_LIST_START = re.compile(r"\s*\[\s*")
-_JSON_SEPARATOR = re.compile(r"[\s,]*")
+_json_list_decoder = msgspec.json.Decoder(list[msgspec.Raw])
 _NOT_LINE_BREAKS = re.compile("[^\r\n\x85\u2028\u2029]+")
 
 
@@ -42,6 +43,8 @@ class DeclarationParser:
     def __init__(self) -> None:
         # The flawless groups of the last version, by their text.
         self._groups_by_text: dict[str, _Group] = {}
+        # Each name of the last version, with its groups and what they declare.
+        self._entries_by_name: dict[str, tuple[list[_Group], DeclaringObject]] = {}
 
     def parse(self, path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
         """Return what a file declares about each name. Raises `InvalidValue`, naming the file.
@@ -49,9 +52,9 @@ class DeclarationParser:
         An error in a group makes only that group's name invalid. A .json file must be strict JSON,
         because truncated YAML may be valid.
         """
-        if problem := find_json_syntax_error(path, content):
-            raise InvalidValue(str(problem))
         spans = _json_item_spans(content) if path.endswith(".json") else []
+        if not spans and (problem := find_json_syntax_error(path, content)):
+            raise InvalidValue(str(problem))
         texts = [content[start:end] for start, end in spans]
         known_groups = [self._groups_by_text.get(text) for text in texts]
         deadline = ParseDeadline()
@@ -72,21 +75,33 @@ class DeclarationParser:
             if texts and not (warnings or groups[-1].error):
                 flawless_groups[texts[index]] = groups[-1]
         self._groups_by_text = flawless_groups
-        return _merge(path, groups)
+        return self._declarations(path, groups)
+
+    def _declarations(self, path: str, groups: Sequence[_Group]) -> tuple[DeclaringObject, ...]:
+        """Merge the groups of each name. An unchanged name keeps its object."""
+        old_entries = self._entries_by_name
+        self._entries_by_name = {}
+        for name, own_groups in group_by(groups, attrgetter("name")).items():
+            entry = old_entries.get(name)
+            if entry is None or entry[0] != own_groups:
+                entry = own_groups, _merge(path, own_groups)
+            self._entries_by_name[name] = entry
+        return tuple([obj for name, (_, obj) in self._entries_by_name.items() if name])
 
 
 def _json_item_spans(content: str) -> list[tuple[int, int]]:
     """Return where each item of a JSON list starts and ends; nothing for any other text."""
-    decoder = json.JSONDecoder()
+    try:
+        items = _json_list_decoder.decode(content)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return []  # The caller parses the whole text, and so reports the error.
     spans = []
-    gap = _JSON_LIST_START.match(content)
-    while gap and not content.startswith("]", gap.end()):
-        try:
-            _, end = decoder.raw_decode(content, gap.end())
-        except (ValueError, RecursionError):
-            return []  # A huge number or deep nesting, which the YAML parser deals with.
-        spans.append((gap.end(), end))
-        gap = _JSON_SEPARATOR.match(content, end)
+    end = content.index("[") + 1
+    for item in items:
+        text = str(item, "utf-8")
+        start = content.index(text, end)
+        end = start + len(text)
+        spans.append((start, end))
     return spans
 
 
@@ -121,14 +136,11 @@ def _read_group(file: YamlFile, node: Node, warn: WarnCallback, deadline: ParseD
     return group._replace(node_count=node.subtree_size)
 
 
-def _merge(path: str, groups: Sequence[_Group]) -> tuple[DeclaringObject, ...]:
-    declarations = []
-    for name, own_groups in group_by(groups, lambda group: group.name).items():
-        namespaces = list(dict.fromkeys(g.namespace for g in own_groups if not g.error)) or [""]
-        error = next((group.error for group in own_groups if group.error), "")
-        if namespaces[1:] and not error:
-            error = f"{path}: an earlier group of this name has another namespace label"
-        targets = tuple(target for group in own_groups for target in group.targets)
-        if name:
-            declarations.append(DeclaringObject(namespaces[0], "", (name,), targets, error=error))
-    return tuple(declarations)
+def _merge(path: str, groups: Sequence[_Group]) -> DeclaringObject:
+    """Return what the groups of one name declare together."""
+    namespaces = list(dict.fromkeys(group.namespace for group in groups if not group.error)) or [""]
+    error = next((group.error for group in groups if group.error), "")
+    if namespaces[1:] and not error:
+        error = f"{path}: an earlier group of this name has another namespace label"
+    targets = tuple(target for group in groups for target in group.targets)
+    return DeclaringObject(namespaces[0], "", (groups[0].name,), targets, error=error)

@@ -12,6 +12,7 @@ from dnslb.discovery.declaring_object import DeclaringObject, HostProblem
 from dnslb.discovery.refusal import Refusal
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NameTable, table_of
+from dnslb.model.caches import CacheKey
 from dnslb.model.names import MARKER_LABEL, is_within, to_name
 
 Readings = Mapping[str, Sequence[DeclaringObject]]
@@ -36,6 +37,7 @@ class ObjectIndex:
     def __init__(self, table: NameTable, tables: Sequence[NameTable]) -> None:
         self._table = table
         self._tables = tables
+        self._readings_key = CacheKey()
         self._objects: dict[_Key, DeclaringObject] = {}
         self._names_by_key: dict[_Key, tuple[str, ...]] = {}
         self.listings_by_name: dict[str, dict[_Key, Listing]] = {}
@@ -46,13 +48,15 @@ class ObjectIndex:
 
     def update(self, readings: Readings) -> Generator[None, None, set[str]]:
         """Index the objects that have changed, and return the names that they list or listed."""
+        names: set[str] = set()
+        if not self._readings_key.update({place: tuple(readings[place]) for place in readings}):
+            return names
         old_objects = self._objects
         self._objects = {
             (place, obj.label, obj.hosts[:1]): obj
             for place in self._table.sources
             for obj in readings.get(place, ())
         }
-        names: set[str] = set()
         for key, obj in old_objects.items():
             if self._objects.get(key) != obj:
                 names.update(self._remove(key, obj))

@@ -21,6 +21,7 @@ from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.lookups import HostLookup, HostLookups
 from dnslb.discovery.names.object_index import Readings
 from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence
+from dnslb.discovery.names.source_objects import SourceObjects
 from dnslb.discovery.names.sources import NameSource, open_source
 from dnslb.discovery.names.waiting_claims import claim_changes
 from dnslb.discovery.refusal import Refusal
@@ -53,6 +54,7 @@ class _Admissions:
         self.settings = settings
         tables = settings.name_tables
         self.by_domain = {t.domain: TableAdmission(t, tables, settings.dns_names) for t in tables}
+        self.sources = {(t.domain, key): SourceObjects(t) for t in tables for key in t.sources}
         self.capacity = NameCapacityTracker(settings, {})
         self.stored_by_domain: dict[str, dict[str, Declarations]] = {t.domain: {} for t in tables}
         self._targets: DiscoveredTargets = {}
@@ -179,17 +181,26 @@ class NameReader:
             for key, source in self._sources.items()
             if (objects := source.read_objects()) is not None
         }
+        for (_, key), source_objects in self._admissions.sources.items():
+            source_objects.update(self.objects_by_source.get(key, ()))
         self._update_lookups(tables, stored_targets)
         self.problems = {}
         readings_by_domain: dict[str, Readings] = {
             table.domain: {
-                key: [self._resolve(obj, key, table) for obj in self.objects_by_source[key]]
+                key: self._resolved_objects(key, table)
                 for key in table.sources
                 if key in self.objects_by_source
             }
             for table in tables
         }
         return readings_by_domain
+
+    def _resolved_objects(self, key: str, table: NameTable) -> list[DeclaringObject]:
+        source_objects = self._admissions.sources[table.domain, key]
+        objects = list(source_objects.objects)
+        for index, obj in source_objects.unresolved.items():
+            objects[index] = self._resolve(obj, key, table)
+        return objects
 
     def _update_refusals(self, tables: Sequence[NameTable]) -> None:
         previous_by_domain = self._refusals_by_domain
@@ -236,15 +247,13 @@ class NameReader:
         names_by_team: dict[str, list[str]] = {}
         for table in tables:
             for key in table.sources:
-                for obj in self.objects_by_source.get(key, ()):
+                for obj in self._admissions.sources[table.domain, key].unresolved.values():
                     for name in _host_names_to_resolve(obj, table):
                         names_by_team.setdefault(obj.namespace or key, []).append(name)
         self._lookups.update(names_by_team, targets)
 
     def _resolve(self, obj: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
         """Return an object with only its usable addresses, including those of its host names."""
-        if all(t.host and not target_problem(t, table.networks) for t in obj.targets):
-            return obj
         targets, reasons = self._resolve_host_names(obj, key, table)
         problem_by_target = {target: target_problem(target, table.networks) for target in targets}
         usable_targets = tuple(t for t, problem in problem_by_target.items() if not problem)

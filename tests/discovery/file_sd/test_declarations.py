@@ -57,6 +57,23 @@ def test_result_and_line_numbers_do_not_depend_on_earlier_versions(indent):
         assert parse(parser, groups, indent) == parse(DeclarationParser(), groups, indent)
 
 
+def test_line_number_is_right_after_text_that_is_not_ascii():
+    lines = [json.dumps(group(label, note="Köln ☃"), ensure_ascii=False) for label in "abc"]
+    parser = DeclarationParser()
+    parser.parse(PATH, "[" + ",\n".join(lines) + "]", pytest.fail)
+    lines.insert(2, json.dumps(group("d", "no target")))
+    objects = parser.parse(PATH, "[" + ",\n".join(lines) + "]", pytest.fail)
+    assert [obj.error.partition(" ")[0] for obj in objects] == ["", "", f"{PATH}:3:", ""]
+
+
+@pytest.mark.parametrize("ending", ["", ",]", "] x", ', {"a": 01}]', ', "a\tb"]'])
+def test_invalid_json_is_refused_although_its_groups_are_known(ending):
+    parser = DeclarationParser()
+    parse(parser, [group("a")])
+    with pytest.raises(InvalidValue, match="invalid JSON"):
+        parser.parse(PATH, f"[{json.dumps(group('a'))}{ending}", pytest.fail)
+
+
 def test_limit_on_values_counts_the_unchanged_groups_too(monkeypatch):
     monkeypatch.setattr(declarations, "NODES_MAX", 20)
     parser = DeclarationParser()

@@ -6,6 +6,7 @@ import errno
 import json
 import os
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -14,7 +15,7 @@ from dnslb.discovery.file_sd.declarations import DeclarationParser
 from dnslb.discovery.file_sd.target_file import TargetFile
 from dnslb.discovery.file_sd.targets import read_targets
 from dnslb.discovery.leader_alerts import LINGER_S
-from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
+from dnslb.discovery.names import capacity as name_capacity, reader as name_reader, source_objects
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.refusal import Refusal
@@ -77,6 +78,28 @@ async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
         assert [list(report) for report in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
         await names_file.change()
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
+
+
+async def test_added_name_leaves_the_usable_ones_unexamined_and_the_others_as_they_were(
+    autojump_clock, names_file, monkeypatch
+):
+    groups = [
+        target_group("web", IP_A),
+        target_group("resolved", "lb.example."),
+        target_group("unusable", "[::]"),
+    ]
+    names_file.write(*groups)
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"lb.example.": ("192.0.2.3",)}
+    async with leader.run_as_leader():
+        await leader.discovery.wait_for_sources()
+        target_problem = Mock(wraps=source_objects.target_problem)
+        monkeypatch.setattr(source_objects, "target_problem", target_problem)
+        await names_file.change(target_group("api", IP_B), *groups)
+        expected = {"api": [IP_B], "web": [IP_A], "resolved": ["192.0.2.3"]}
+        assert leader.addresses_by_label == expected
+        assert [" is the unspecified address; " in text for text in leader.alert_texts()] == [True]
+        assert IP_A not in {call.args[0].host for call in target_problem.call_args_list}
 
 
 async def test_file_that_is_rewritten_with_the_same_content_is_used(autojump_clock, names_file):
