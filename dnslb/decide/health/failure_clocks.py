@@ -18,7 +18,7 @@ again with a majority against the address, or after `FIRST_CHECKS_S` without any
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -104,6 +104,11 @@ class FailureClocks:
         self.recoveries = Recoveries()
         self.revision = 0
         """Incremented when a failure begins to count, or ends, although no vote has changed."""
+
+    @property
+    def names(self) -> Collection[str]:
+        """The names that may have clocks."""
+        return self._by_name.keys()
 
     def of(self, name: str) -> Mapping[str, FailureClock]:
         """Return the clocks of a name, by address."""

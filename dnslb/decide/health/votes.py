@@ -457,9 +457,12 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
     """Return a report's votes in the order of ``monitors``; those it lacks are unknown."""
     if report.monitors is monitors or report.monitors == monitors:
         return report.votes
-    report_index = report.monitors.index_of
-    indexes = (report_index.get(monitor) for monitor in monitors.monitors)
-    return bytes(UNKNOWN if index is None else report.votes[index] for index in indexes)
+    return _reorder(report.votes, monitors.indexes_in(report.monitors), UNKNOWN)
+
+
+def _reorder(values: bytes, indexes: Iterable[int], default: int) -> bytes:
+    """Return the values at ``indexes``, and ``default`` for the index just past the end."""
+    return bytes(map((values + bytes([default])).__getitem__, indexes))
 
 
 def _remap_masks(
@@ -505,14 +508,11 @@ class VoteTally:
         """Return the states and counts for another list, whose new monitors have no votes."""
         if monitors is self.details.monitors:
             return self
-        index_of = self.details.monitors.index_of
-        indexes = [index_of.get(monitor, -1) for monitor in monitors.monitors]
-
-        def reorder(values: bytes, default: int) -> bytes:
-            return bytes(map((values + bytes([default])).__getitem__, indexes))
-
-        states = reorder(self.states, UNKNOWN)
-        return VoteTally(states, reorder(self.ups, 0), reorder(self.downs, 0), self.agent_count)
+        indexes = monitors.indexes_in(self.details.monitors)
+        states = _reorder(self.states, indexes, UNKNOWN)
+        ups = _reorder(self.ups, indexes, 0)
+        downs = _reorder(self.downs, indexes, 0)
+        return VoteTally(states, ups, downs, self.agent_count)
 
     def changed_indexes(self, old_tally: VoteTally) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``old_tally``.

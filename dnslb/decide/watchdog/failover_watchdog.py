@@ -14,6 +14,7 @@ Every member scans, so that no leader change restarts a timer. Only the reportin
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -44,6 +45,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_failures import failure_key
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
+_NOT_UP_RE = re.compile(rb"[^\x%02x]" % UP)
 _NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
 _FOLLOWER_NAMES_PER_S = 1000
@@ -184,11 +186,8 @@ class FailoverWatchdog:
         # A name that is removed and restored keeps its deadlines, for as long as its clocks last.
         absent_names = (name for name in self.report.deadlines if name not in settings.by_name)
         states = {name: self._states[name] for name in absent_names if self._failures.of(name)}
-        not_up_indexes = {index for index, vote in enumerate(scan.tally.states) if vote != UP}
-        for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
+        for lb, indexes in self._names_to_scan(settings, scan.tally):
             clocks = self._failures.of(lb.name)
-            if indexes and not (clocks or lb.removed) and not_up_indexes.isdisjoint(indexes):
-                continue  # Most names are healthy.
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [scan.tally.states[index] for index in (*indexes, *removed_idx)]
             is_emptied = not (votes or lb.fault)
@@ -205,6 +204,20 @@ class FailoverWatchdog:
         for lb_name, state in states.items():
             report.add_timers(lb_name, state.timers)
         return report
+
+    def _names_to_scan(
+        self, settings: Settings, tally: VoteTally
+    ) -> list[tuple[LoadBalancer, tuple[int, ...]]]:
+        """Return the load balancers that may not be healthy, with their monitors' indexes."""
+        not_up_indexes = {match.start() for match in _NOT_UP_RE.finditer(tally.states)}
+        failed_names = self._failures.names
+        return [
+            (lb, indexes)
+            for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True)
+            if not (indexes and not_up_indexes.isdisjoint(indexes))
+            or lb.removed
+            or lb.name in failed_names
+        ]
 
     def _collect_evidence(
         self,

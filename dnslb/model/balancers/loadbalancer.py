@@ -499,3 +499,10 @@ class LoadBalancer:
         With both, an address family that is removed from the configuration is withdrawn.
         """
         return (CNAME,) if self.policy.is_cname else ADDRESS_RTYPES
+
+    @cached_property
+    def failover_rtypes(self) -> tuple[str, ...]:
+        """The record types that a failover may write: CNAME, or each address family in use."""
+        if self.policy.is_cname:
+            return (CNAME,)
+        return tuple(sorted({*map(rtype_of, (*self.addresses, *self.policy.fallback))}))

@@ -6,6 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import compress, count
+from operator import is_not
 
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
@@ -25,30 +27,47 @@ class _NamesByAddress:
     """
 
     def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
-        self._names_by_address: dict[str, dict[str, None]] = {}
+        all_names: defaultdict[str, list[str]] = defaultdict(list)
+        bare_addresses: set[str] = set()
+        for lb in loadbalancers:
+            name = plain_name(lb.name)
+            for address in lb.addresses:
+                all_names[address].append(name)
+            for server in lb.visits.servers:
+                bare_addresses.add(server.address)
         # Track only the addresses that several names share or that use auto-detected checks. Any
         # other address has one name, which its explicit check already knows.
-        lb_count_by_address = Counter(address for lb in loadbalancers for address in lb.addresses)
-        self.addresses = {address for address, count in lb_count_by_address.items() if count > 1}
-        self.addresses.update(e.address for lb in loadbalancers for e in lb.visits.servers)
-        for lb in loadbalancers if self.addresses else ():
-            for address in self.addresses.intersection(lb.addresses):
-                self._names_by_address.setdefault(address, {})[plain_name(lb.name)] = None
+        self._names_by_address = {
+            address: dict.fromkeys(all_names[address])
+            for address in (*all_names, *bare_addresses)
+            if len(all_names[address]) > 1 or address in bare_addresses
+        }
 
-    def names_at(self, name: str, address: str) -> dict[str, None]:
-        names = self._names_by_address.get(address, {})
-        if len(names) <= NEIGHBOURS_MAX:
-            return names
-        candidates = (name, f"www.{name}", name.partition(".")[2])
-        return {candidate: None for candidate in candidates if candidate in names}
+    def __contains__(self, address: str) -> bool:
+        return address in self._names_by_address
+
+    def add_neighbours(self, names: dict[str, None], name: str, address: str) -> None:
+        """Add the names to which a check of ``name`` at ``address`` may follow redirects."""
+        neighbours = self._names_by_address[address]
+        if len(neighbours) <= NEIGHBOURS_MAX:
+            names.update(neighbours)
+            return
+        for candidate in (name, f"www.{name}", name.partition(".")[2]):
+            if candidate in neighbours:
+                names[candidate] = None
 
 
-def _add_own_names(names: dict[str, None], lb: LoadBalancer, endpoint: Endpoint) -> None:
+def _add_own_names(names: dict[str, None], name: str, endpoint: Endpoint) -> None:
     """Add the name and the address that an HTTP check's endpoint publishes to ``names``."""
     if endpoint.monitor.protocol in HTTP_PROTOCOLS:
-        names[plain_name(lb.name)] = None
+        names[name] = None
         if endpoint.address != endpoint.monitor.host:
             names[endpoint.address] = None
+
+
+def _shared_length(first: Iterable[Monitor], second: Iterable[Monitor], length_max: int) -> int:
+    """Return for how many items two sequences begin with the same objects."""
+    return min(next(compress(count(), map(is_not, first, second)), length_max), length_max)
 
 
 @dataclass(frozen=True)
@@ -75,25 +94,39 @@ class MonitorList:
         loadbalancers = tuple(loadbalancers)
         index_by_monitor: dict[Monitor, int] = {}
         slots: list[int] = []
-        names_for: defaultdict[Monitor, dict[str, None]] = defaultdict(dict)
+        names: defaultdict[int, dict[str, None]] = defaultdict(dict)
+
+        def index_for(monitor: Monitor) -> int:
+            return index_by_monitor.setdefault(monitor, len(index_by_monitor))
+
         for lb in loadbalancers:
+            name = plain_name(lb.name)
             for endpoint in lb.endpoints:
-                slots.append(index_by_monitor.setdefault(endpoint.monitor, len(index_by_monitor)))
-                _add_own_names(names_for[endpoint.monitor], lb, endpoint)
+                slots.append(index_for(endpoint.monitor))
+                _add_own_names(names[slots[-1]], name, endpoint)
+        endpoint_monitor_count = len(index_by_monitor)
         name_index = _NamesByAddress(loadbalancers)
+        endpoint_slots = iter(slots)
         for lb in loadbalancers:
+            name = plain_name(lb.name)
             for candidate in lb.visits.asked:
-                names_for.setdefault(candidate.monitor, {})
+                index_for(candidate.monitor)
             for e in lb.removed:
-                _add_own_names(names_for[e.monitor], lb, e)
-            for e in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
-                if e.address in name_index.addresses and e.monitor.protocol in HTTP_PROTOCOLS:
-                    names_for[e.monitor].update(name_index.names_at(plain_name(lb.name), e.address))
+                _add_own_names(names[index_for(e.monitor)], name, e)
+            for e, index in zip(lb.endpoints, endpoint_slots, strict=False):
+                if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
+                    name_index.add_neighbours(names[index], name, e.address)
+            for e in (*lb.visits.checks, *lb.visits.asked, *lb.removed):
+                if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
+                    name_index.add_neighbours(names[index_for(e.monitor)], name, e.address)
         for anchor in anchors:
-            names_for.setdefault(anchor, {})
+            index_for(anchor)
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.
-        slots += range(len(index_by_monitor), len(names_for))
-        return cls(tuple(names_for), tuple(slots), tuple(map(tuple, names_for.values())))
+        slots += range(endpoint_monitor_count, len(index_by_monitor))
+        name_lists = tuple([tuple(names[index]) for index in index_by_monitor.values()])
+        monitor_list = cls(tuple(index_by_monitor), tuple(slots), name_lists)
+        vars(monitor_list)["index_of"] = index_by_monitor
+        return monitor_list
 
     @classmethod
     def union(cls, monitor_lists: Iterable[MonitorList]) -> MonitorList:
@@ -136,6 +169,16 @@ class MonitorList:
     @cached_property
     def index_of(self) -> dict[Monitor, int]:
         return {monitor: i for i, monitor in enumerate(self.monitors)}
+
+    def indexes_in(self, other: MonitorList) -> list[int]:
+        """Return the index of each monitor in ``other``, or its length for one that it lacks."""
+        # A change usually leaves both ends of the list alone, and those need no lookups.
+        own, theirs = self.monitors, other.monitors
+        length_max = min(len(own), len(theirs))
+        head = _shared_length(own, theirs, length_max)
+        tail = _shared_length(reversed(own), reversed(theirs), length_max - head)
+        middle = (other.index_of.get(m, len(theirs)) for m in own[head : len(own) - tail])
+        return [*range(head), *middle, *range(len(theirs) - tail, len(theirs))]
 
     @cached_property
     def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:

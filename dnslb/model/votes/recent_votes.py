@@ -90,15 +90,13 @@ class RecentVotes:
         """
         if monitors is self.monitors:
             return self
-        index_by_monitor = self.monitors.index_of
-        missing_index = len(self.monitors)
-        indexes = [index_by_monitor.get(monitor, missing_index) for monitor in monitors.monitors]
+        indexes = monitors.indexes_in(self.monitors)
         reindex_cache: dict[bytes, bytes] = {b"": b""}
 
         def reindex(votes: bytes) -> bytes:
             if votes not in reindex_cache:
                 padded_votes = votes + b"\0"
-                reindex_cache[votes] = bytes([padded_votes[index] for index in indexes])
+                reindex_cache[votes] = bytes(map(padded_votes.__getitem__, indexes))
             return reindex_cache[votes]
 
         history = {name: tuple(map(reindex, minutes)) for name, minutes in self.history.items()}

@@ -90,8 +90,8 @@ class OriginTracker:
         """
         if self._notes_cache is None or self._notes_cache[0] is not monitors:
             index_of = monitors.index_of
-            histories = self._histories.items()
-            self._histories = {m: history for m, history in histories if m in index_of}
+            for removed_monitor in set(self._histories).difference(index_of):
+                del self._histories[removed_monitor]
             notes = {index_of[monitor]: h.note for monitor, h in self._histories.items() if h.note}
             self._notes_cache = monitors, notes
         return self._notes_cache[1]
