@@ -120,67 +120,62 @@ def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[Stat
     For each point in time, the state comes from the first timeline in ``timelines`` that has a
     state for it.
     """
+    transitions = [
+        (wall, member, state) for member, line in enumerate(timelines) for wall, state in line
+    ]
+    transitions.sort(key=itemgetter(0))
+    states: list[VerdictState | None] = [None] * len(timelines)
+    ranks = [_RANK_BY_STATE[None]] * len(timelines)
+    # The member that supplies the merged state, and that state with its rank.
+    best, best_rank = 0, _RANK_BY_STATE[None]
+    state: VerdictState | None = None
     merged: list[StateTransition] = []
-    # For each merged transition, the member that supplied its state.
-    members: list[int] = []
-    for at_wall, member, state in _merged_changes(timelines):
+    # For each merged transition, the member that supplied it; -1 if no member had a state.
+    suppliers: list[int] = []
+    for at_wall, member, member_state in transitions:
+        states[member] = member_state
+        ranks[member] = rank = _RANK_BY_STATE[member_state]
+        if rank < best_rank or (rank == best_rank and member <= best):
+            best, best_rank = member, rank
+        elif member == best:
+            best_rank = min(ranks)
+            best = ranks.index(best_rank)
+        elif merged:
+            continue  # The usual case: another member still supplies the state.
+        if states[best] == state and merged:
+            continue
+        state = states[best]
+        supplier = -1 if state is None else best
         if len(merged) > 1:
             # Members notice the same transition at slightly different times, so the merged timeline
             # can briefly switch to another state and back. That is only an artifact of merging.
             _, earlier_state = merged[-2]
             last_wall, _ = merged[-1]
             is_brief_switch = state == earlier_state and at_wall - last_wall < CLOCK_SKEW_S_MAX
-            if is_brief_switch and not members[-2] == members[-1] == member:
+            if is_brief_switch and not suppliers[-2] == suppliers[-1] == supplier:
                 merged.pop()
-                members.pop()
+                suppliers.pop()
                 continue
         merged.append((at_wall, state))
-        members.append(member)
+        suppliers.append(supplier)
     return merged
-
-
-def _merged_changes(
-    timelines: Sequence[Sequence[StateTransition]],
-) -> Iterator[tuple[float, int, VerdictState | None]]:
-    """Yield the time, the supplying member and the new state whenever the merged state changes.
-
-    The member is an index into ``timelines``, or -1 if no member has a state.
-    """
-    states: list[VerdictState | None] = [None] * len(timelines)
-    ranks = [_RANK_BY_STATE[None]] * len(timelines)
-    transitions = [
-        (wall, member, state) for member, line in enumerate(timelines) for wall, state in line
-    ]
-    transitions.sort(key=itemgetter(0))
-    merged_state: str | None = ""  # No state equals this, so the first one is always yielded.
-    best = 0
-    for at_wall, member, state in transitions:
-        previous_rank = ranks[best]
-        states[member] = state
-        ranks[member] = rank = _RANK_BY_STATE[state]
-        if member == best:
-            if rank > previous_rank:
-                best = ranks.index(min(ranks))
-        elif rank < previous_rank or (rank == previous_rank and member < best):
-            best = member
-        if states[best] != merged_state:
-            merged_state = states[best]
-            yield at_wall, -1 if merged_state is None else best, merged_state
 
 
 def summarize_health(record: HealthRecord, until_wall: float) -> AvailabilityStats:
     """Sum up a record into availability figures."""
     stats = AvailabilityStats(record.lb, record.endpoint_id, record.address)
-    withdrawal_times = record.withdrawal_times
-    index = 0
+    # The withdrawals that are still to be counted, with the oldest last.
+    pending = [*reversed(record.withdrawal_times)]
     for at_wall, state in (*record.transitions, (until_wall, None)):
-        # Count a withdrawal that slightly precedes an outage as part of that outage. The leader may
-        # have noticed the failure earlier than the member that recorded this timeline.
-        cutoff_wall = at_wall if stats.outage_since is not None else at_wall - CLOCK_SKEW_S_MAX
-        while index < len(withdrawal_times) and withdrawal_times[index] < cutoff_wall:
-            if stats.outage_since is not None:
-                stats.withdrawals_s.append(max(0.0, withdrawal_times[index] - stats.outage_since))
-            index += 1
+        if pending:
+            if stats.outage_since is None:
+                # Keep a withdrawal that slightly precedes an outage for that outage. The leader may
+                # have noticed the failure earlier than the member that recorded this timeline.
+                while pending and pending[-1] < at_wall - CLOCK_SKEW_S_MAX:
+                    pending.pop()
+            else:
+                while pending and pending[-1] < at_wall:
+                    stats.withdrawals_s.append(max(0.0, pending.pop() - stats.outage_since))
         stats.record_transition(state, min(at_wall, until_wall))
     return stats
 

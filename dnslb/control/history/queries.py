@@ -11,9 +11,9 @@ import logging
 import math
 import zlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import dropwhile
+from itertools import dropwhile, islice
 from typing import Any, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
 import msgspec
@@ -52,6 +52,8 @@ RESPONSE_BYTES_MAX = 256 << 20
 """Maximum uncompressed size of another member's response."""
 _DAMAGED_FILES_NAMED_MAX = 3
 _REASON_LENGTH_MAX = 120
+_RECORDS_PER_BATCH = 200
+"""Running each step on a batch of records is faster than on one record, or on all of them."""
 T = TypeVar("T")
 
 QueryMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberResponses]]
@@ -208,22 +210,29 @@ class HistoryQueries:
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[HealthRecord]]:
         """Return the history of each load balancer, followed by that of its endpoints."""
-        return await self._query_health(since_wall, now_wall, lambda record: record)
+        return await self._query_health(since_wall, now_wall, list)
 
     async def query_availability(
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
 
-        def to_row(record: HealthRecord) -> messages.Availability:
-            return serializers.availability_message(summarize_health(record, now_wall))
+        def to_rows(records: Iterator[HealthRecord]) -> list[messages.Availability]:
+            rows: list[messages.Availability] = []
+            while batch := [*islice(records, _RECORDS_PER_BATCH)]:
+                all_stats = [summarize_health(record, now_wall) for record in batch]
+                rows += map(serializers.availability_message, all_stats)
+            return rows
 
-        return await self._query_health(since_wall, now_wall, to_row)
+        return await self._query_health(since_wall, now_wall, to_rows)
 
     async def _query_health(
-        self, since_wall: float, now_wall: float, convert: Callable[[HealthRecord], T]
+        self,
+        since_wall: float,
+        now_wall: float,
+        convert: Callable[[Iterator[HealthRecord]], list[T]],
     ) -> HistoryResult[list[T]]:
-        """Merge the members' histories, and convert each record before building the next."""
+        """Merge the members' histories, and pass the records to ``convert`` in a thread."""
         local = await self._query_journal(lambda archive: archive.health(since_wall))
         parameters = {"since": to_time(since_wall), "withdrawals": "1"}
         responses = await self._query_members(
@@ -232,7 +241,7 @@ class HistoryQueries:
 
         def merge_histories() -> list[T]:
             histories = [local.value, *map(_health_from_reply, responses.by_member.values())]
-            return [*map(convert, merge_health(histories, now_wall))]
+            return convert(merge_health(histories, now_wall))
 
         missing_data = "some outages and withdrawal times"
         warning = responses.gap_warning(missing_data, local.damage, since_wall, local.oldest_wall)
