@@ -24,8 +24,19 @@ PAGE_HEADER = """# Alerts
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-Search this page for the alert's title, such as "unstable leadership", or for its kind, such as
-`raft-slow`. In `dnslbctl status`, each alert also names what is affected, and its next step.
+`dnslbctl status --check` lists the alerts that need attention. Each has a title, names what is
+affected, and gives its next step:
+
+```console
+$ dnslbctl status --check
+✗ CRITICAL  outage, alert raised 23s ago
+    192.0.2.1 and 192.0.2.2 are failing. www.example.org is down: both endpoints failed; their \
+addresses stay in DNS as a last resort. Last check of 192.0.2.1: connection refused
+    → next: dnslbctl why www.example.org
+```
+
+This alert's title is "[outage](#outage)". Search this page for your alert's title, such as
+"unstable leadership", or for its kind, such as `raft-slow`.
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
 [notices](#notices). If one alert causes others, you get one notification for all of them. Fix the
