@@ -122,6 +122,9 @@ class JournalFileWriter:
             gzip_path.with_suffix("").unlink(missing_ok=True)
         older_files = list_journal_files(self._directory)
         newest_number = file_number(older_files[-1]) if older_files else 0
+        if older_files and is_closed(older_files[-1]):
+            # The newest file was deleted. Leave its number unused, so that readers see the gap.
+            newest_number += 1
         path = self._directory / f"{newest_number + 1:08}.jsonl"
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         sync_directory(self._directory)
@@ -142,7 +145,9 @@ class JournalFileWriter:
         with self._lock:
             assert self._current_path is not None
             self._free_disk_space()
-            with self._current_path.open("ab") as file:
+            # Never recreate a deleted file, because it would have no header.
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC
+            with open(os.open(self._current_path, flags), "ab") as file:
                 while self._write_queue:
                     file.write(self._write_queue.popleft())
 

@@ -104,7 +104,7 @@ def read_listing(directory: Path) -> JournalListing:
     next_number = math.inf
     paths = list_journal_files(directory)
     for path in paths:
-        # dnslb deletes only the oldest files, so it never leaves a hole in the numbers.
+        # dnslb deletes only the oldest files, so a hole in the numbers is a lost file.
         if file_number(path) > next_number:
             missing_path = directory / f"{next_number:08}.jsonl.gz"
             note_error(missing_path, UnreadableLine("the file is missing"))

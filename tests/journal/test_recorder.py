@@ -80,6 +80,42 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     assert len(status.monitors) == 1
 
 
+@pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
+async def test_deleted_newest_file_stays_a_gap_when_recording_resumes(
+    tmp_path, nursery, monkeypatch, is_running
+) -> None:
+    monkeypatch.setattr(recorder, "RETRY_S", 0.01)
+
+    async def record_until_written(journal: JournalRecorder, message: str) -> None:
+        def is_written() -> bool:
+            journal.record_log_entry(LogEntry(1.0, "notice", message, {}))
+            return message in logged_messages(JournalArchive(tmp_path))
+
+        await wait_for(is_written)
+
+    async def run_briefly(message: str) -> None:
+        async with trio.open_nursery() as run_nursery:
+            journal = make_recorder(tmp_path, AlertRecorder())
+            run_nursery.start_soon(journal.run)
+            await record_until_written(journal, message)
+            run_nursery.cancel_scope.cancel()
+
+    await run_briefly("kept")
+    journal = make_recorder(tmp_path, AlertRecorder())
+    if is_running:
+        nursery.start_soon(journal.run)
+        await record_until_written(journal, "deleted")
+    else:
+        await run_briefly("deleted")
+    (tmp_path / "00000002.jsonl").unlink()
+    if not is_running:
+        nursery.start_soon(journal.run)
+    await record_until_written(journal, "resumed")
+    archive = JournalArchive(tmp_path)
+    assert {"kept", "resumed"} <= {*logged_messages(archive)}
+    assert archive.damage == {str(tmp_path / "00000002.jsonl.gz"): "the file is missing"}
+
+
 async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkeypatch) -> None:
     monkeypatch.setattr(recorder, "QUEUE_LENGTH_MAX", 100)
     journal = make_recorder(tmp_path / "journal", AlertRecorder())
