@@ -20,16 +20,14 @@ class SourceObjects:
 
     def update(self, objects: Sequence[DeclaringObject]) -> None:
         """Adopt the source's current objects, and examine only those that are new."""
-        if objects == self.objects:
-            self.objects = objects  # An equal copy would be compared in depth on every call.
-            return
-        usable_ids = set(map(id, self.objects)).difference(map(id, self.unresolved.values()))
-        self.unresolved = {
-            index: obj
-            for index, obj in enumerate(objects)
-            if id(obj) not in usable_ids and not self._is_usable(obj)
-        }
-        self.objects = objects
+        if objects != self.objects:
+            usable_objects = set(self.objects).difference(self.unresolved.values())
+            self.unresolved = {
+                index: obj
+                for index, obj in enumerate(objects)
+                if not (obj in usable_objects or self._is_usable(obj))
+            }
+        self.objects = objects  # An older, equal copy would be compared in depth on every call.
 
     def _is_usable(self, obj: DeclaringObject) -> bool:
         return all(t.host and not target_problem(t, self._networks) for t in obj.targets)

@@ -102,6 +102,25 @@ async def test_added_name_leaves_the_usable_ones_unexamined_and_the_others_as_th
         assert IP_A not in {call.args[0].host for call in target_problem.call_args_list}
 
 
+async def test_host_name_is_still_resolved_after_its_group_was_parsed_to_an_equal_copy(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A), target_group("resolved", "lb.example."))
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"lb.example.": ("192.0.2.3",)}
+    async with leader.run_as_leader():
+        await leader.discovery.wait_for_sources()
+        # The misspelled label causes a warning, so the source is read again.
+        groups = [
+            target_group("web", IP_A, prioirty="1"),
+            target_group("resolved", "lb.example.", team="shop"),
+        ]
+        await names_file.change(*groups)
+        await names_file.change(*groups, target_group("api", IP_B))
+        expected = {"api": [IP_B], "web": [IP_A], "resolved": ["192.0.2.3"]}
+        assert leader.addresses_by_label == expected
+
+
 async def test_file_that_is_rewritten_with_the_same_content_is_used(autojump_clock, names_file):
     names_file.write(target_group("web", IP_A))
     async with make_leader(names_file).run_as_leader() as leader:
