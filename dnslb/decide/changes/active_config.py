@@ -296,13 +296,13 @@ class ActiveConfigTracker:
     def lacks_endpoints(self, name: str) -> bool:
         """Return whether this instance leads without some of a load balancer's active endpoints.
 
-        An endpoint with another check or priority counts as missing.
+        An endpoint with another check or priority counts as missing. A discovered name lacks none,
+        because all members use the same discovery results.
         """
         if (digests := self.mismatched_config) is None:
             return False
-        key = self._key(name)
-        own_digests = _endpoint_digests(self._local_digests.get(key, b""))
-        return not own_digests.issuperset(_endpoint_digests(digests.prints.get(key, b"")))
+        own_digests = _endpoint_digests(self._local_digests.get(name, b""))
+        return not own_digests.issuperset(_endpoint_digests(digests.prints.get(name, b"")))
 
     def _key(self, name: str) -> str:
         """Return what stands for a name in the active configuration: itself, or its table.

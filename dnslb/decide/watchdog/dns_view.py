@@ -38,6 +38,8 @@ class DnsView:
         self._is_last_holder = is_last_holder
         rejections = (hold for hold in held_changes if hold.dropped_by is not None)
         self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
+        self.names_with_held_config = {h.lb for h in held_changes if h.kind == "configuration"}
+        """The names for which this instance's configuration may be outdated."""
         self._unconfirmed_by_zone: dict[str, dict[str, set[str]]] = {}
         self._possibly_removed_by_zone: dict[str, dict[str, set[str]]] = {}
         self._served_by_zone: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}

@@ -81,8 +81,11 @@ class AllDownTimer:
         if self._oldest is not None:
             deadlines.append(self._oldest)
         self._oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
-        # If an old file says that all are down, an endpoint that it lacks may be healthy.
-        is_outdated = name.scan.active_config.lacks_endpoints(name.lb.name)
+        # If an old file says that all are down, an address that it lacks may be healthy, whether
+        # that address is in DNS or in the active configuration.
+        has_held_config = name.lb.name in name.scan.dns.names_with_held_config
+        lacks_endpoints = name.scan.active_config.lacks_endpoints(name.lb.name)
+        is_outdated = lacks_endpoints or (self.has_unlisted and has_held_config)
         is_replaced = name.has_all_down_alert and not is_outdated
         if not (self._has_expired or is_replaced):
             due_mono = max(name.end_of_down_after(a, self._oldest) for a in listed_addrs)

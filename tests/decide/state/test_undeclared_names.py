@@ -372,3 +372,14 @@ def test_drain_covers_a_name_that_is_declared_later():
     assert sim.command("drain", IP_B).ok
     report_discovery(sim, stored_declarations(new_name, make_declaration(FRA_SOURCE, IP_A, IP_B)))
     assert sim.dns(new_name) == (IP_A,)
+
+
+def test_leader_with_another_delete_after_is_not_blamed_for_a_total_outage():
+    other_table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0)
+    old_settings = settings(name_tables=(other_table,), digest="old")
+    sim = restart_sim(start_sim(digest="new"), new_settings=old_settings)
+    sim.wait(70)
+    sim.vote_all("down")
+    sim.wait(45)
+    assert "all-down" in sim.alert_kinds()
+    assert "failover-blocked" not in sim.alert_kinds()

@@ -697,7 +697,7 @@ def test_total_outage_under_a_leader_that_lacks_an_endpoint_names_its_configurat
     sim.vote_all("down")
     alert = assert_fires_after(sim, 30)
     assert alert.sentence.startswith(f"{A}, {B} are down and {WWW} has no other address in DNS")
-    assert "the leader's configuration lacks endpoints or checks" in alert.sentence
+    assert "the leader's endpoints for this name differ from" in alert.sentence
     assert alert.next.startswith("give all members the same configuration")
     sim.feed(MemberConfigsCompared("old"))
     sim.wait(1)
@@ -711,3 +711,19 @@ def test_configuration_is_not_blamed_if_the_leader_has_all_endpoints(active_lb):
     sim.vote_all("down")
     assert_no_failover_blocked_alert(sim)
     assert "all-down" in sim.alert_kinds()
+
+
+def test_unchecked_address_of_a_name_that_only_the_leader_still_has_is_reported():
+    other_lb = make_balancer("other.example.org", IP_D)
+    old_sim = healthy_sim(make_balancer(WWW, A, B, IP_C), other_lb, digest="first")
+    old_sim.settings = settings(other_lb, digest="new")
+    old_sim.feed(SettingsChanged(old_sim.settings))
+    own_settings = settings(make_balancer(WWW, A, B), other_lb, digest="old")
+    sim = ControllerSim(own_settings, records=old_sim.records, now=old_sim.now, state=old_sim.state)
+    sim.start().vote_all("up")
+    sim.wait(70)
+    assert sim.dns(WWW) == (A, B, IP_C)
+    sim.vote_all("down")
+    sim.wait(45)
+    (alert,) = [alert for alert in failover_blocked_alerts(sim) if alert.subject == WWW]
+    assert IP_C in alert.sentence

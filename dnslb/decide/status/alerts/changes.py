@@ -129,8 +129,8 @@ def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
 def leader_lacks_endpoints_alert() -> StatusAlert:
     """Return the obstacle to quote if a name's healthy endpoints may be unknown to the leader."""
     text = (
-        "the leader's configuration lacks endpoints or checks that the cluster's active "
-        "configuration has for this name, so the leader may not know a healthy address"
+        "the leader's endpoints for this name differ from those of the cluster's active "
+        "configuration, so the leader may not know a healthy address"
     )
     next_step = "give all members the same configuration and reload them"
     return StatusAlert.new("warning", Kind.CONFIG_DIFFERS, "", text, next_step)
