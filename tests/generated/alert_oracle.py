@@ -468,6 +468,8 @@ class AlertOracle:
             return alert["subject"] in self._truth.crash_loops.members(slack_s)
         is_about_disk = alert["kind"] == "state-directory"  # Its subject is a path.
         copies = list(self._truth.all_copies) if is_about_disk else self.copies_of(alert)
+        if alert["kind"] == "released" and any(map(self._is_stranded, copies)):
+            return True
         is_about_health = alert["kind"] in ("all-down", "outage", "failover-blocked")
         if is_about_health and all(map(self._service.must_not_page, copies)):
             return False
@@ -475,6 +477,25 @@ class AlertOracle:
             return False
         obstacles = self._oracle.obstacle_tracker
         return obstacles.justifies_alert(alert["kind"], copies) or self.awaits_zone_read(alert)
+
+    def _is_stranded(self, copy: ProviderCopy) -> bool:
+        """Return whether a rival claims an undeclared name whose addresses in DNS are all down.
+
+        See `safety.md` 3.19.
+        """
+        truth = self._truth
+        name = copy.name
+        if copy not in truth.released_copies_by_key.values() or name not in truth.copied_names:
+            return False
+        detection_s = 3 * (name.interval or 1) + SLACK_S + self._oracle.extra_tolerance_s
+        failed_values = {
+            entry.value
+            for entry in copy.balancer.listed_entries
+            if not truth.majority_result(name.check, entry.server)
+            or truth.now() < truth.servers[entry.server].changed_at + detection_s
+        }
+        values, _ = self._oracle.served_values(copy)
+        return bool(values) and values <= failed_values
 
     def _has_zone_recovered(self, copies: Sequence[ProviderCopy]) -> bool:
         """Return whether these names' zones have been written since their fault, and are right."""

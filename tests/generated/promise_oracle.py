@@ -23,6 +23,8 @@ class PromiseOracle:
         self._patience_s = patience_s
         self._judged_at = 0.0
         self._unpaged_s = Counter[tuple[str, str]]()
+        # When each address began to fail. Failing in another way does not start a new outage.
+        self._failed_at: dict[tuple[str, str], float] = {}
         self._served_keys: set[str] = set()
 
     def judge(self, *, is_running: bool) -> None:
@@ -34,8 +36,13 @@ class PromiseOracle:
         for copy in truth.copies_by_key.values():
             name = copy.name
             for entry in copy.balancer.listed_entries:
-                if truth.majority_result(name.check, entry.server):
+                is_up = truth.majority_result(name.check, entry.server)
+                if is_up:
                     del self._unpaged_s[copy.key, entry.value]
+                    self._failed_at.pop((copy.key, entry.value), None)
+                elif is_up is False:
+                    changed_at = truth.servers[entry.server].changed_at
+                    self._failed_at.setdefault((copy.key, entry.value), changed_at)
             budget_s = BUDGET_S + name.down_after + 3 * (name.interval or 1) + self._patience_s
             for entry in self._exposed_entries(copy):
                 if can_page and not self._is_paged(copy, entry):
@@ -64,7 +71,7 @@ class PromiseOracle:
 
     def _is_paged(self, copy: ProviderCopy, entry: ServerEntry) -> bool:
         """Accept any open page, except an older one about the outage of other names."""
-        failed_at = self._truth.servers[entry.server].changed_at
+        failed_at = self._failed_at[copy.key, entry.value]
         latest = {message["id"]: (at, message) for at, message in self._truth.notifications}
         return any(
             not message["title"].startswith("outage ")
