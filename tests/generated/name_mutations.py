@@ -9,6 +9,7 @@ import sys
 from dataclasses import replace
 
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
+from dnslb.decide.health.claimed_names import claimed_names
 from dnslb.decide.state.undeclared_names import Tombstone
 from dnslb.discovery.kubernetes import declaring_objects
 from tests.generated.page_mutations import Mutation, count_undetected
@@ -129,6 +130,11 @@ RIVALS_MUTATIONS = {
     ),
     "an undeclared name is not reserved": Mutation(
         "dnslb.decide.state.name_reservations.NameReservations.change_for", lambda *_: None, "rival"
+    ),
+    "a claimed name pages although it is healthy": Mutation(
+        "dnslb.decide.status.status_builder.failed_claimed_names",
+        lambda settings, _: {lb.name: lb for lb in claimed_names(settings)},
+        "false-alarm: released",
     ),
     "an edit of a released name is overwritten": Mutation(
         "dnslb.decide.writes.released_records.ReleasedRecordWatcher._give_up_if_edited",

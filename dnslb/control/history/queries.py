@@ -74,7 +74,7 @@ class HistoryResult(NamedTuple, Generic[T]):
 
 
 class _Selection(NamedTuple):
-    """What a query selects. A member of 0.6.0 or earlier applies only ``since_wall``."""
+    """The filters of a query. A member of 0.6.0 or earlier applies only ``since_wall``."""
 
     since_wall: float
     until_wall: float = math.inf

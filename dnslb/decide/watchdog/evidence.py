@@ -22,7 +22,7 @@ from dnslb.model.current_time import Now
 
 @dataclass(slots=True)
 class Scan:
-    """What all names of one scan share."""
+    """The inputs that all names of one scan share."""
 
     now: Now
     changed_mono: float

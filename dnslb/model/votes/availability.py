@@ -41,7 +41,7 @@ class Withdrawal(NamedTuple):
 
 
 class HealthHistory(NamedTuple):
-    """What one instance recorded about the health of its endpoints."""
+    """The health history that one instance recorded for its endpoints."""
 
     timelines: Timelines
     drains: Sequence[DrainPeriod] = ()
