@@ -152,7 +152,6 @@ tests:
           - {labels: '{alertname="DnslbAgentsWithoutMajority", job="b"}', value: 1}
           - {labels: '{alertname="DnslbServerLags", job="b"}', value: 1}
           - {labels: '{alertname="DnslbFrozen", job="b"}', value: 1}
-          - {labels: '{alertname="DnslbStalls", job="b"}', value: 1}
           - {labels: '{alertname="DnslbEtcdFails", job="b"}', value: 1}
       - expr: ALERTS{alertstate="firing", alertname="DnslbChangeWaits"}
         eval_time: 14m

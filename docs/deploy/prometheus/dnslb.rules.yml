@@ -682,6 +682,7 @@ groups:
 
       - alert: DnslbStalls
         expr: increase(dnslb_loop_stalls_total[10m]) > 20
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: The event loop of {{ $labels.instance }} stalls frequently
@@ -693,6 +694,7 @@ groups:
 
       - alert: DnslbEtcdFails
         expr: increase(etcdcontroller_errors_etcd[10m]) > 10
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} had {{ $value }} etcd errors in 10 minutes"
