@@ -101,4 +101,5 @@ def _to_use(lb: BalancerModel, row: EndpointRow) -> ServerUse:
         row.reason,
         row.site,
         row.host,
+        lb.head["state"],
     )

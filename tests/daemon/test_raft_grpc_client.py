@@ -54,7 +54,9 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
     assert "127.0.0.1:" in warning
     assert "gRPC" in warning
     assert "use the raftadmin that is installed with dnslb" in warning
-    assert raft_port.counters.refused_client_counts == {("raft", "http2"): 3}
+    counts = dict(raft_port.counters.refused_client_counts)
+    assert counts.pop(("raft", "http2")) == 3
+    assert set(counts.values()) == {0}
 
 
 @pytest.mark.parametrize("sent_bytes", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])

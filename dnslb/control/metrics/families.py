@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from dnslb.api.servers import shown_state
 from dnslb.control.metrics import process
 from dnslb.control.metrics.alerts import (
     INCIDENT_LABELS,
@@ -29,7 +30,12 @@ from dnslb.control.metrics.alerts import (
 )
 from dnslb.control.metrics.endpoint_availability import AvailabilityTracker, EndpointTotals
 from dnslb.control.metrics.exposition import Family, Histogram, MetricType
-from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
+from dnslb.control.metrics.servers import (
+    NO_SERVERS,
+    SERVERS_MAX,
+    ServerFigures,
+    unavailable_servers,
+)
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
@@ -47,6 +53,7 @@ from dnslb.model.views.status import (
     ZoneView,
 )
 from dnslb.model.votes.health import VOTE_STATES
+from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.system.log_queue import dropped_log_line_count
 
 SYNC_BUCKET_BOUNDS_MS = tuple(20.0 * 2**k for k in range(10))
@@ -121,6 +128,11 @@ class Counters:
         DURATION_BUCKETS_S,
     )
 
+    def add_listener(self, name: str) -> None:
+        """Start a listener's counters at 0, because ``rate()`` ignores a series' first value."""
+        for reason in RejectionReason:
+            self.refused_client_counts.setdefault((name, reason.value), 0)
+
     def count_etcd_error(self) -> None:
         """Count a failed etcd read or write."""
         self.etcd_errors += 1
@@ -141,6 +153,12 @@ ERROR_COUNTER_NAMES = ("commit_failures", "frozen")
 
 A counter can be split by label; each part then has the key ``name:LABEL``.
 """
+CONTROLLER_COUNTER_NAMES = (
+    *DNS_ERROR_COUNTER_NAMES,
+    *ERROR_COUNTER_NAMES,
+    *("living_changes", "reports", "reports_ignored", "writes", "published"),
+    *("write_notices", "fence_failures", "loop_stalls"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +188,7 @@ class _Scrape(_ProcessScrape):
     cluster: ClusterView
     build: BuildInfo
     now: Now
+    servers: ServerFigures
 
     @property
     def lbs(self) -> ValuesView[LoadBalancerView]:
@@ -236,10 +255,15 @@ def _counter(
 
 
 def collect_metrics(
-    status: Status, cluster: ClusterView, counters: Counters, build: BuildInfo, now: Now
+    status: Status,
+    cluster: ClusterView,
+    counters: Counters,
+    build: BuildInfo,
+    now: Now,
+    servers: ServerFigures = NO_SERVERS,
 ) -> Iterator[Family | Histogram]:
     """Yield the current values of all daemon metrics, in the order in which they are defined."""
-    scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now)
+    scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now, servers)
     for metric in _METRICS:
         family = metric.collect_family(scrape) if isinstance(metric, _MetricDef) else metric(scrape)
         if family is not None:
@@ -268,6 +292,11 @@ def counter_total(counts_by_key: Mapping[str, float], *names: str) -> float:
 def _total_errors(s: _Scrape) -> float:
     own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.exception_count
     return s.sum_counters(*DNS_ERROR_COUNTER_NAMES, *ERROR_COUNTER_NAMES) + own_errors
+
+
+def _write_counts(scrape: _Scrape) -> dict[str, float]:
+    zeros = dict.fromkeys(scrape.status.zones, 0.0)
+    return zeros | counters_by_label(scrape.status.counters, "writes")
 
 
 def _vote_counts(scrape: _Scrape) -> dict[tuple[str, ...], float]:
@@ -413,7 +442,7 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnscontroller_zone_updates_by_name",
         "DNS updates written to the provider, by zone.",
-        lambda s: counters_by_label(s.status.counters, "writes"),
+        _write_counts,
         labels=("zone",),
     ),
     lambda s: s.counters.dns_sync_histogram_ms,
@@ -475,10 +504,50 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         labels=("state",),
     ),
     _gauge(
+        "dnslb_lb_state",
+        "1 for the load balancer's current state: healthy, degraded, down or unknown.",
+        lambda s: {(lb.name, lb.state): 1 for lb in s.lbs},
+        labels=("lb", "state"),
+    ),
+    _gauge(
+        "dnslb_endpoints",
+        "Endpoints that are up, down (or forced down), unknown, drained or spare.",
+        lambda s: s.servers.endpoint_counts,
+        labels=("state",),
+    ),
+    _gauge(
         "dnslb_lb_dead_endpoints",
         "Endpoints that the agents report as down, not counting those drained or forced down.",
         lambda s: {lb.name: lb.down_count for lb in s.lbs},
         labels=("lb",),
+    ),
+    _gauge(
+        "dnslb_server_state",
+        f"1 for the state that `dnslbctl servers` shows, for up to {SERVERS_MAX} servers.",
+        lambda s: {(label, shown_state(server)): 1 for label, server in s.servers.by_label.items()},
+        labels=("server", "state"),
+    ),
+    _gauge(
+        "dnslb_server_names",
+        "Number of names that use the server.",
+        lambda s: {label: server["names"] for label, server in s.servers.by_label.items()},
+        labels=("server",),
+    ),
+    _gauge(
+        "dnslb_server_published_names",
+        "Number of names that are known to have the server in DNS; absent if none has been read.",
+        lambda s: {
+            label: server["published_names"]
+            for label, server in s.servers.by_label.items()
+            if server["unread_names"] < server["names"]
+        },
+        labels=("server",),
+    ),
+    _gauge(
+        "dnslb_server_unread_names",
+        "Number of the server's names whose DNS records dnslb has not read.",
+        lambda s: {label: server["unread_names"] for label, server in s.servers.by_label.items()},
+        labels=("server",),
     ),
     _gauge(
         "dnslb_server_unavailable",
@@ -750,10 +819,7 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_controller_total",
         "Internal controller events, for debugging; the name label is the type of event.",
-        lambda s: {
-            name: s.sum_counters(name)
-            for name in sorted({key.partition(":")[0] for key in s.status.counters})
-        },
+        lambda s: {name: s.sum_counters(name) for name in CONTROLLER_COUNTER_NAMES},
         labels=("name",),
     ),
     _counter(

@@ -7,13 +7,14 @@ configuration error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
 import trio
 
 from dnslb.control.metrics.exposition import CONTENT_TYPE, Family, Histogram
 from dnslb.control.metrics.families import BuildInfo, Counters, agent_metrics, collect_metrics
+from dnslb.control.metrics.servers import ServerFiguresCache
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import Lease
 from dnslb.model.views.status import Status
@@ -51,10 +52,14 @@ def make_handler(
     ``get_lease`` returns the current lease with its expiry time. The status omits that time,
     because it changes several times a second.
     """
+    server_figures = ServerFiguresCache()
 
-    def collect_families() -> Iterator[Family | Histogram]:
+    async def collect_families() -> Iterator[Family | Histogram]:
+        servers = await server_figures.get(status.value)
         current_status = replace(status.value, lease=get_lease())
-        return collect_metrics(current_status, cluster(), counters, build_info, clock.now())
+        return collect_metrics(
+            current_status, cluster(), counters, build_info, clock.now(), servers
+        )
 
     return _router(collect_families, not_ready_reason)
 
@@ -63,13 +68,19 @@ def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
     """Create the HTTP handler for the metrics port of a standalone agent, which is ready once it
     listens.
     """
-    return _router(lambda: agent_metrics(counters, started_wall), lambda: None)
+
+    async def collect_families() -> Iterator[Family | Histogram]:
+        return agent_metrics(counters, started_wall)
+
+    return _router(collect_families, lambda: None)
 
 
-def _router(collect: Callable[[], Iterator[Family | Histogram]], not_ready: ReadyCheck) -> Handler:
+def _router(
+    collect: Callable[[], Awaitable[Iterator[Family | Histogram]]], not_ready: ReadyCheck
+) -> Handler:
     async def serve_metrics(request: ServerRequest) -> Response:
         chunks = []
-        for family in collect():
+        for family in await collect():
             for chunk in family.pieces():
                 chunks.append(chunk)
                 await trio.lowlevel.checkpoint()

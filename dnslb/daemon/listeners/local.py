@@ -130,6 +130,8 @@ class LocalListeners:
                 await listener.aclose()
 
     def _make_refusal_handler(self, listener_name: str) -> OnRefused:
+        self._counters.add_listener(listener_name)
+
         def record_refusal(reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
             self._counters.refused_client_counts[(listener_name, reason.value)] += 1
             log.debug("%s: refused %s: %s", listener_name, peer, message)

@@ -48,6 +48,7 @@ class RaftListener:
         self.tls = RaftTls(config, instance_id)
         self.access_policy = AccessPolicy(str(control_socket), allows_plaintext=config.insecure)
         self._counters = counters
+        counters.add_listener(LISTENER_NAME)
         self._listeners: list[trio.SocketListener] = []
         self._servers: tuple[SharedPort, HttpServer] | None = None
         self._last_warning_mono_by_key: dict[tuple[object, str], float] = {}

@@ -9,7 +9,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
-from dnslb.api.servers import sort_servers
+from dnslb.api.servers import shown_state, sort_servers
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.console.steered_rows import steered_keys, steered_search_text
 from dnslbctl.pages.alerts import root_cause_alerts
@@ -88,7 +88,7 @@ def server_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
 
 def _server_text(server: messages.Server) -> str:
     sites = [f"site:{site}" for site in server["sites"]]
-    state = server["state"].replace("-", " ")
+    state = shown_state(server).replace("-", " ")
     return " ".join([server["address"], *server["hosts"], *sites, state, server["cause"]])
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
+from tests.tidy import ROOT
 
 STATUS = make_status(
     make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
@@ -309,6 +311,14 @@ def test_daemon_counters_are_exported() -> None:
     assert samples_by_name["dnscontroller_dns_sync_time_bucket"][("40",)] == 1
     assert samples_by_name["dnslb_decision_to_applied_seconds_count"] == {(): 1}
     assert samples_by_name["dnslb_build_info"] == {("0.1.0", "singleton", "file", "here"): 1}
+
+
+def test_counters_with_known_labels_start_at_zero() -> None:
+    samples_by_name = parse_samples(metrics_text(replace(STATUS, counters={})))
+    assert samples_by_name["dnscontroller_zone_updates_by_name"] == {("example.org",): 0}
+    source = "".join(path.read_text() for path in (ROOT / "dnslb/decide").rglob("*.py"))
+    names = re.findall(r'\.increment\("(\w+)"', source)
+    assert samples_by_name["dnslb_controller_total"] == {(name,): 0 for name in names}
 
 
 def test_controller_counters_are_grouped_and_summed_by_label() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.api.servers import SHOWN_STATES
 from tests.deploy.monitoring.servers import DASHBOARD_FILE
 from tests.deploy.monitoring.timelines import (
     STEP_S,
@@ -66,7 +67,7 @@ def test_table_of_names_is_not_empty_while_dnslb_is_down(tmp_path: Path) -> None
 
 def test_timeline_of_servers_shows_when_health_is_not_known(tmp_path: Path) -> None:
     timeline_by_series = member_timelines("a", "11-")
-    timeline_by_series[series_name("dnslb_verdicts", verdict="unknown")] = "02-"
+    timeline_by_series[series_name("dnslb_endpoints", state="unknown")] = "02-"
     expected = ({}, {'state="unknown"': 1}, {'state="unknown"': 1})
     assert_panel(tmp_path, timeline_by_series, "Failed and drained servers", "state", *expected)
 
@@ -93,3 +94,44 @@ def test_addresses_in_dns_are_shown_only_from_a_leader(tmp_path: Path) -> None:
     timeline_by_series[series_name("dnslb_published_addresses", "a", lb="www")] = "11"
     timeline_by_series[series_name("dnslb_published_addresses", "b", lb="www")] = "22"
     assert_panel(tmp_path, timeline_by_series, "Addresses in DNS", "", {"": 1}, {})
+
+
+def test_table_of_servers_prefers_the_leader_and_is_never_empty(tmp_path: Path) -> None:
+    timelines = member_timelines("a", "1--") | member_timelines("b", "00-")
+    timelines[series_name("dnslb_server_state", "a", server="s", state="unstable")] = "1--"
+    timelines[series_name("dnslb_server_state", "b", server="s", state="up")] = "11-"
+    expected = ({'state="unstable"': 1}, {'state="up"': 1}, {'state="unknown"': 0})
+    assert_panel(tmp_path, timelines, "Servers", "state", *expected)
+
+
+def test_name_with_an_unhealthy_endpoint_is_listed_only_if_it_is_degraded(tmp_path: Path) -> None:
+    timelines = member_timelines("a", "11") | {
+        series_name("etcdcontroller_lb_healthy_endpoints", lb="db"): "11",
+        series_name("etcdcontroller_lb_unhealthy_endpoints", lb="db"): "11",
+        series_name("dnslb_lb_state", lb="db", state="healthy"): "1-",
+        series_name("dnslb_lb_state", lb="db", state="degraded"): "-1",
+    }
+    assert_panel(tmp_path, timelines, "Names that are not healthy", "lb", {}, {'lb="db"': 1})
+
+
+def test_failed_attempts_to_detect_a_check_are_not_shown(tmp_path: Path) -> None:
+    timelines = member_timelines("a", "11") | {
+        series_name("dnslb_verdicts", verdict="down"): "22",
+        series_name("dnslb_votes", agent="a", vote="down"): "23",
+        series_name("dnslb_endpoints", state="down"): "00",
+    }
+    assert_panel(tmp_path, timelines, "Health checks by state", "", {"": 0})
+    assert_panel(tmp_path, timelines, "Down votes beyond the majority", "", {"": 0}, {"": 1})
+
+
+def test_states_have_fixed_colours() -> None:
+    (override,) = PANELS["Servers"]["fieldConfig"]["overrides"]
+    (mapping,) = override["properties"][1]["value"]
+    assert tuple(mapping["options"]) == SHOWN_STATES
+    for title in ("By state", "Health checks by state"):
+        colours = {
+            entry["matcher"]["options"]: entry["properties"][0]["value"]["fixedColor"]
+            for entry in PANELS[title]["fieldConfig"]["overrides"]
+        }
+        assert colours["down"] == mapping["options"]["down"]["color"] == "red"
+        assert len(set(colours.values())) == len(colours)

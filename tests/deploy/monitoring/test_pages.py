@@ -182,11 +182,14 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
         lambda: monitoring_stack.prometheus.query("rate(general_errors_total[1m])")
     )
     results_by_panel = run_dashboard_queries(monitoring_stack.prometheus)
-    incident_series, name_series, server_series = list(results_by_panel.values())[:3]
+    table_series, incident_series, name_series, server_series = list(results_by_panel.values())[:4]
+    assert {(s["server"], s["state"]) for s in table_series if "state" in s} == {
+        (server["address"], server["state"]) for server in harness.json("servers")
+    }
     assert [(labels["id"], labels["subject"]) for labels in incident_series] == [
         (webhook["id"], "www.example.org")
     ]
-    assert name_series == [{"lb": "www.example.org"}] * 3
+    assert name_series == [{"lb": "www.example.org", "state": "down"}] * 3
     assert {(labels["server"], labels["state"]) for labels in server_series} == {
         ("192.0.2.1", "drain"),
         ("192.0.2.2", "down"),
