@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.config.syntax.errors import ProblemCollector
@@ -72,8 +72,14 @@ def read_receivers(
             problems.warn(error.place, error.sentence)
         reason = f"has an invalid entry ({errors[0]})" if errors else ""
         receivers.append(receiver or Receiver(index + 1, "unknown service", error=reason))
+    if is_startup:
+        return tuple(receivers)
+
+    def warn(receiver: Receiver, reason: str) -> None:
+        problems.warn(origin.where(receiver.position - 1), f"{receiver} {reason}")
+
     try:
-        for receiver, reason in () if is_startup else check_urls(receivers):
+        for receiver, reason in check_urls(receivers, warn):
             problems.error(origin.where(receiver.position - 1), f"{receiver} {reason}")
     except LocalError as worker_error:
         problems.warn(origin.where(), f"the URLs were not checked, because {worker_error}")
@@ -107,9 +113,12 @@ def _read_receiver(
     return Receiver(position, f"command {program}", **settings)
 
 
-def check_urls(receivers: Iterable[Receiver]) -> list[tuple[Receiver, str]]:
+def check_urls(
+    receivers: Iterable[Receiver], warn: Callable[[Receiver, str], None] | None = None
+) -> list[tuple[Receiver, str]]:
     """Return the receivers whose Apprise URL is refused, each with the reason.
 
+    ``warn`` is called for a URL that works, but not as it appears to.
     This call blocks, and sends nothing. Raises `LocalError` if Apprise cannot be run.
     """
     urls = {one: one.url.reveal().strip() for one in receivers if one.position and one.url}
@@ -117,5 +126,12 @@ def check_urls(receivers: Iterable[Receiver]) -> list[tuple[Receiver, str]]:
         return []
     from dnslb.net.messaging.client import validate_urls  # noqa: PLC0415 - lazy: it loads trio
 
-    failures = zip(urls, validate_urls(list(urls.values())), strict=True)
-    return [(receiver, failure.reason) for receiver, failure in failures if failure is not None]
+    refusals = []
+    for receiver, failure in zip(urls, validate_urls(list(urls.values())), strict=True):
+        if failure is None:
+            continue
+        if not failure.is_warning:
+            refusals.append((receiver, failure.reason))
+        elif warn is not None:
+            warn(receiver, failure.reason)
+    return refusals

@@ -14,9 +14,12 @@ import trio
 from dnslb.errors import LocalError
 from dnslb.net.http.proxy import PROXY_VARIABLES
 from dnslb.net.messaging.protocol import Failure, Message
+from dnslb.net.messaging.services import MAIL, known_service
 from dnslb.net.system.subprocesses import safe_environment
 
 WORKER_TIMEOUT_S = 30.0
+MAIL_WORKER_TIMEOUT_S = 300.0
+"""Each address gets its own mail, and a server may be slow to confirm each."""
 # -P keeps the working directory out of the import path.
 _WORKER_ARGV = (sys.executable, "-P", "-m", "dnslb.net.messaging.worker")
 _INHERITED_VARIABLES = (*PROXY_VARIABLES, "SSL_CERT_FILE", "SSL_CERT_DIR", "PYTHONPATH")
@@ -27,7 +30,7 @@ class WorkerError(LocalError):
 
 
 def validate_urls(urls: Sequence[str]) -> list[Failure | None]:
-    """Return why each URL is refused, if it is. Blocks, sends nothing, and raises `WorkerError`."""
+    """Return each URL's problem, if it has one. Blocks, sends nothing, and raises `WorkerError`."""
     try:
         result = subprocess.run(
             _WORKER_ARGV,
@@ -51,8 +54,9 @@ async def send_message(
 
     ``reached_targets`` is from the `Failure` of the previous attempt.
     """
+    timeout_s = MAIL_WORKER_TIMEOUT_S if known_service(url) is MAIL else WORKER_TIMEOUT_S
     try:
-        with trio.move_on_after(WORKER_TIMEOUT_S):
+        with trio.move_on_after(timeout_s):
             result = await trio.run_process(
                 _WORKER_ARGV,
                 stdin=json.dumps([[url], message, reached_targets]).encode(),
@@ -67,7 +71,7 @@ async def send_message(
         return Failure(f"failed (Apprise cannot be started: {error.strerror})")
     except WorkerError as error:
         return Failure(f"failed ({error})")
-    return Failure(f"did not accept the message within {WORKER_TIMEOUT_S:g} s")
+    return Failure(f"did not accept the message within {timeout_s:g} s")
 
 
 def _environment() -> dict[str, str]:

@@ -32,6 +32,9 @@ _MAIL_PASSWORD_WITH_DELIMITER = re.compile(
     r"(?i)mailtos?://[^:/?]+:(?!\d+[/?])([^@/?]*@[^/?]*@|[^@=]*[/?#][^@=]*@)"
 )
 """Matches a password, but no port, that has a second @, or another delimiter before its @."""
+_LOGIN = re.compile(r"^(\w+://[^/?#@:]*:)([^/?#]*)(?=@)")
+"""Matches the start of a URL with a login; the second group is the password."""
+_PASSWORD_ESCAPES = str.maketrans({":": "%3A", "@": "%40", "[": "%5B", "]": "%5D"})
 _ASSET = apprise.AppriseAsset(
     app_id="dnslb",
     app_desc="dnslb",
@@ -40,6 +43,7 @@ _ASSET = apprise.AppriseAsset(
     image_url_logo="",
     image_path_mask=False,
     http_redirects=False,
+    service_timeout=0,  # The daemon limits the worker's time.
 )
 
 
@@ -94,7 +98,7 @@ def _omission(plugin: Any) -> str:
 
 
 def _instantiate(url: str, defaults: dict[str, object]) -> Any:
-    plugin_class, settings = _parse(url)
+    plugin_class, settings = parse_url(url)
     if plugin_name(plugin_class) in REFUSED_PAGERS:
         raise RefusedUrl(
             "is not supported, because a resolution or a failover could open an incident at "
@@ -108,8 +112,10 @@ def _instantiate(url: str, defaults: dict[str, object]) -> Any:
     return plugin_class(**settings, asset=_ASSET)
 
 
-def _parse(url: str) -> tuple[Any, dict[str, Any]]:
-    """Return a URL's plugin class and its settings."""
+def parse_url(url: str) -> tuple[Any, dict[str, Any]]:
+    """Return a URL's plugin class and its settings. Raises `RefusedUrl`."""
+    # Apprise would cut a password short at these characters, or take it for an IPv6 address.
+    url = _LOGIN.sub(lambda match: match[1] + match[2].translate(_PASSWORD_ESCAPES), url)
     is_native = url.lower().startswith(("http://", "https://"))
     if (service := known_service(url)) is not None:
         module, _, class_name = service.plugin.partition(".")
@@ -117,6 +123,8 @@ def _parse(url: str) -> tuple[Any, dict[str, Any]]:
         parse = plugin_class.parse_native_url if is_native else plugin_class.parse_url
         # As in `url_to_dict`, "/#" starts a channel's name and not a fragment.
         if settings := parse(url.replace("/#", "/%23")):
+            if module == "discord":
+                _translate_discord_parameters(settings)
             return plugin_class, settings
     elif settings := url_to_dict(url):
         return apprise.plugins.N_MGR[settings["schema"]], settings
@@ -124,3 +132,13 @@ def _parse(url: str) -> tuple[Any, dict[str, Any]]:
     raise RefusedUrl(
         f"has a URL that Apprise does not recognize (see docs/operations/alerting.md{hint})"
     )
+
+
+def _translate_discord_parameters(settings: dict[str, Any]) -> None:
+    """Give the parameters of Discord's own API their meaning, which Apprise does not know."""
+    parameters = settings["qsd"]
+    if "thread_id" in parameters:
+        settings.setdefault("thread", parameters["thread_id"])
+    # To Apprise, this is a number of seconds. Every request has wait=true anyway.
+    if parameters.get("wait") in ("true", "false"):
+        settings.pop("wait", None)

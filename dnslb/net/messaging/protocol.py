@@ -30,3 +30,5 @@ class Failure(NamedTuple):
     """The response's Retry-After header."""
     reached_targets: tuple[str, ...] = ()
     """Identifies those of the URL's targets that have accepted the message, for a retry to skip."""
+    is_warning: bool = False
+    """Whether the validated URL can be used nevertheless."""

@@ -16,9 +16,11 @@ class Service(NamedTuple):
     """Matches the start of its URLs."""
 
 
+MAIL = Service("mail", "email.NotifyEmail", "mailtos?://")
+NTFY = Service("ntfy", "ntfy.NotifyNtfy", r"ntfys?://|https://ntfy\.sh/")
 PAGERDUTY = Service("PagerDuty", "pagerduty.NotifyPagerDuty", "pagerduty://")
 _SERVICES = (
-    Service("mail", "email.NotifyEmail", "mailtos?://"),
+    MAIL,
     Service("Slack", "slack.NotifySlack", r"slack://|https://hooks\.slack\.com/"),
     Service(
         "Teams",
@@ -28,7 +30,7 @@ _SERVICES = (
     Service("Telegram", "telegram.NotifyTelegram", "tgram://"),
     Service("Discord", "discord.NotifyDiscord", r"discord://|https://discord(app)?\.com/"),
     Service("Mattermost", "mattermost.NotifyMattermost", "mmosts?://"),
-    Service("ntfy", "ntfy.NotifyNtfy", r"ntfys?://|https://ntfy\.sh/"),
+    NTFY,
     PAGERDUTY,
 )
 

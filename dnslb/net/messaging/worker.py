@@ -15,12 +15,15 @@ from pathlib import Path
 from apprise import Apprise, NotifyFormat, NotifyType
 
 from dnslb.net.messaging.failures import Evidence, without_secrets
+from dnslb.net.messaging.phones import add_slack_fallback, priority_defaults
 from dnslb.net.messaging.plain_text import render, truncate
-from dnslb.net.messaging.plugins import RefusedUrl, load_plugin
+from dnslb.net.messaging.plugins import RefusedUrl, load_plugin, plugin_name
 from dnslb.net.messaging.protocol import Failure, Message
 from dnslb.net.messaging.services import PAGERDUTY, known_service
+from dnslb.net.messaging.smtp import configure_smtp
 from dnslb.net.messaging.targets import ReachedTargets
 from dnslb.net.messaging.transport import configure_requests
+from dnslb.net.messaging.url_warnings import url_warnings
 
 _TYPE_BY_SEVERITY = {
     "critical": NotifyType.FAILURE,
@@ -41,6 +44,7 @@ def main() -> None:
     logger.setLevel(logging.DEBUG)
     logger.addHandler(evidence)
     configure_requests(evidence.record_response)
+    configure_smtp()
     if message is None:
         sys.addaudithook(_forbid_network)
     # If memory runs out, the kernel should end this process and not the daemon.
@@ -76,18 +80,22 @@ def _handle(
 
 
 def _validate(url: str, evidence: Evidence) -> Failure | None:
-    load_plugin(url)
+    plugin = load_plugin(url)
     # Apprise only warns of an invalid address or channel, and then leaves it out.
     for warning in evidence.warnings:
         if "invalid" in warning.lower():
             return Failure(f"has an invalid URL ({without_secrets(warning, url)})")
+    if warnings := list(url_warnings(url, plugin)):
+        return Failure("; it also ".join(warnings), is_warning=True)
     return None
 
 
 def _send(url: str, message: Message, reached: ReachedTargets) -> bool:
-    plugin = load_plugin(url)
+    plugin = load_plugin(url, **priority_defaults(url, message))
     reached.watch(plugin)
     title, body = render(message.text, plugin)
+    if plugin_name(type(plugin)) == "slack":
+        add_slack_fallback(plugin, body)
     is_resolved = message.state == "resolved"
     notify_type = NotifyType.SUCCESS if is_resolved else _TYPE_BY_SEVERITY[message.severity]
     # Unlike `Apprise.notify`, Telegram's own `notify` passes plain text on as HTML.

@@ -13,7 +13,7 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.net.messaging.client import send_message
 from tests.doubles.pki import Authority
 from tests.net.messaging.messages import FIRST_LINE, PAGE, stripped_lines
-from tests.system.servers.mail_server import running_mail_server
+from tests.system.servers.mail_server import UNUSUAL_PASSWORD, running_mail_server
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +38,13 @@ async def test_page_arrives_as_plain_text_from_dnslb(server):
     assert mail.get_content_type() == "text/plain"
     assert stripped_lines(mail.get_content()) == stripped_lines(PAGE.text)[1:]
     assert "apprise" not in mail.as_string().lower()
+
+
+async def test_password_may_have_colons_brackets_and_umlauts(server):
+    url = server.url(password="x").replace("dnslb:x@", f"kim:{UNUSUAL_PASSWORD}@")
+    assert await send_message(url, PAGE) is None
+    assert "SMTP 535" in (await send_message(url.replace("ä", "ö"), PAGE)).reason
+    assert len(server.wait_for_mail("ops", 1)) == 1
 
 
 async def test_subject_cannot_add_a_header_or_an_encoded_word(server):

@@ -143,3 +143,28 @@ async def test_worker_that_hangs_is_stopped(monkeypatch):
     monkeypatch.setattr(client, "WORKER_TIMEOUT_S", 0.2)
     failure = await send_message(SLACK_URL, PAGE)
     assert failure == Failure("did not accept the message within 0.2 s")
+
+
+async def test_slack_gets_the_first_line_for_phones(services):
+    assert await send_message(SLACK_URL, PAGE._replace(text="down <!channel>\nmore")) is None
+    (attachment,) = services.posts["Slack"][0].request.payload["attachments"]
+    assert attachment["fallback"] == "down &lt;!channel&gt;"
+
+
+@pytest.mark.parametrize(
+    ("query", "message", "priority"),
+    [
+        ("", PAGE, "high"),
+        ("?priority=low", PAGE, "low"),
+        ("", PAGE._replace(severity="warning"), None),
+        ("", RESOLUTION, None),
+    ],
+)
+async def test_ntfy_page_has_a_high_priority_by_default(services, query, message, priority):
+    assert await send_message(URL_BY_SERVICE["ntfy"] + query, message) is None
+    assert services.posts["ntfy"][0].request.headers.get("x-priority") == priority
+
+
+async def test_discord_url_keeps_its_thread(services):
+    assert await send_message(f"{URL_BY_SERVICE['Discord']}?thread_id=4711", PAGE) is None
+    assert services.posts["Discord"][0].request.query["thread_id"] == ["4711"]

@@ -36,6 +36,10 @@ def test_invalid_urls_are_refused_with_a_reason_and_nothing_is_sent(services):
         f"gotifys://gotify.example.org/{TOKEN}",
         f"mailtos://dnslb:{TOKEN}@example.org/a@example.org/b@example.org",
         f"mailtos://dnslb%40example.org:{TOKEN}@example.org:465?mode=ssl&to=a@example.org",
+        f"matrixs://{TOKEN}@example.org/#ops:example.org",
+        f"{URL_BY_SERVICE['Discord']}?thread_id=4711&wait=true",
+        f"{URL_BY_SERVICE['PagerDuty']}?region=eu&verify=yes&rto=20",
+        "json://[::1]:8080/?+X-Team=ops",
         "mailto://localhost:25?from=dnslb@example.org&to=a@example.org",
     ]
     failures = validate_urls([*valid_urls, *REASON_BY_URL])
@@ -70,3 +74,19 @@ def test_service_is_named_without_any_part_of_the_secret():
     assert [service_name(url) for url in URL_BY_SERVICE.values()] == list(URL_BY_SERVICE)
     assert service_name(f"gotifys://gotify.example.org/{TOKEN}") == "gotifys"
     assert service_name(f"{TOKEN}@example.org") == "unknown service"
+
+
+@pytest.mark.slow
+def test_url_with_an_unusable_part_stays_valid_with_a_warning():
+    warning_by_url = {
+        f"{URL_BY_SERVICE['Slack']}?thread_ts=1.2": "ignores the parameter thread_ts of",
+        f"{URL_BY_SERVICE['Telegram']}?message_thread_id=7": "the parameter message_thread_id",
+        "mailtos://example.org?user=dnslb&pass=a&hunter=b": "ignores parameter 3 of",
+        f"matrixs://{TOKEN}@example.org/#ops,#hunter": "after #",
+        "matrixs://bot:hunter@example.org/#ops": "use an access token",
+    }
+    failures = validate_urls(list(warning_by_url))
+    for warning, failure in zip(warning_by_url.values(), failures, strict=True):
+        assert failure.is_warning
+        assert warning in failure.reason
+        assert "hunter" not in failure.reason

@@ -22,6 +22,8 @@ from tests.programs import require_program
 from tests.system.ports import free_port
 
 PASSWORD = "s3cret/P@ss#word"
+UNUSUAL_PASSWORD = "s3cret:[Päss]:word"
+"""The password of the user "kim"."""
 _MAIN_CF = """\
 compatibility_level = 3.6
 myhostname = mail.example.org
@@ -125,7 +127,10 @@ def running_mail_server(authority: Authority) -> Iterator[MailServer]:
         (home / "main.cf").write_text(_MAIN_CF.format(home=home, tls=tls))
         (home / "master.cf").write_text(_MASTER_CF.format(port=server.port))
         (home / "dovecot.conf").write_text(_DOVECOT_CONF.format(home=home))
-        (home / "users").write_text(f"dnslb:{{PLAIN}}{PASSWORD}::::::\n")
+        encoded_password = UNUSUAL_PASSWORD.encode().hex()
+        (home / "users").write_text(
+            f"dnslb:{{PLAIN}}{PASSWORD}::::::\nkim:{{PLAIN.HEX}}{encoded_password}::::::\n"
+        )
         for name in ("queue", "mail"):
             (home / name).mkdir()
         os.chown(home / "mail", 65534, 65534)
