@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dnslb.api.text import join_limited
 from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_finding
 from dnslb.cli.init.hosted_services import HostedDnsService
+from dnslb.cli.init.notify_table import ReceiverEntry
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.config.syntax.toml_values import toml_value
@@ -22,7 +23,9 @@ _EXAMPLE_RECEIVER = "mailtos://USER:PASSWORD@example.org?smtp=mail.example.org&t
 
 
 def render_config(
-    sites: Sequence[SurveyedName], owner_id: str | None = None, receivers: Sequence[str] = ()
+    sites: Sequence[SurveyedName],
+    owner_id: str | None = None,
+    receivers: Sequence[ReceiverEntry] = (),
 ) -> str:
     """Return the TOML configuration for the surveyed DNS names in ``sites``.
 
@@ -63,11 +66,12 @@ def render_config(
     return "\n".join([*lines, ""])
 
 
-def _notify_lines(receivers: Sequence[str]) -> list[str]:
+def _notify_lines(receivers: Sequence[ReceiverEntry]) -> list[str]:
     """Return the table ``[notify]``, or without ``receivers`` an example of it in comments."""
+    entries = receivers or [ReceiverEntry(_EXAMPLE_RECEIVER)]
     lines = [
         "[notify]  # for mail, chat and pagers, see docs/operations/alerting.md",
-        f"to = {toml_value(list(receivers) or [_EXAMPLE_RECEIVER])}",
+        f"to = [{', '.join(entry.as_toml() for entry in entries)}]",
         "failovers = true  # also report each server that leaves DNS or returns to it",
     ]
     return lines if receivers else [f"# {line}" for line in lines]

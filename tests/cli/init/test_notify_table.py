@@ -26,7 +26,7 @@ def arguments(tmp_path, monkeypatch):
 
 def test_url_is_saved_in_a_file_and_references_are_kept(arguments, tmp_path):
     entries, files = receiver_entries(arguments, Path(), for_service=False)
-    assert entries == [
+    assert [entry.reference for entry in entries] == [
         f"file:{tmp_path}/slack-url",
         "env:CHAT",
         f"file:{tmp_path}/push",
@@ -35,10 +35,18 @@ def test_url_is_saved_in_a_file_and_references_are_kept(arguments, tmp_path):
     assert files == [(tmp_path / "slack-url", f"{SLACK_URL}\n")]
 
 
+def test_only_a_paging_service_is_limited_to_critical_alerts(arguments, tmp_path):
+    (_, chat, _, pager), _ = receiver_entries(arguments, Path(), for_service=False)
+    assert chat.as_toml() == '"env:CHAT"'
+    assert pager.as_toml() == f'{{ url = "file:{tmp_path}/secrets/pager", severity = "critical" }}'
+
+
 def test_service_gets_a_copy_of_what_it_cannot_read(arguments, tmp_path):
     entries, files = receiver_entries(arguments, Path("secrets"), for_service=True)
     names = ("slack-url", "slack-url-2", "ntfy-url", "pager")
-    assert entries == [f"file:{tmp_path}/secrets/{name}" for name in names]
+    assert [entry.reference for entry in entries] == [
+        f"file:{tmp_path}/secrets/{name}" for name in names
+    ]
     assert [file.content.strip() for file in files] == [SLACK_URL, f"{SLACK_URL}2", "ntfy://s3cret"]
 
 
