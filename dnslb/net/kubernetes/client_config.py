@@ -7,6 +7,7 @@ That package is large and slow to import, so only this module imports it, and on
 from __future__ import annotations
 
 import os
+import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,14 +17,17 @@ import urllib3
 from kubernetes.client import Configuration
 from kubernetes.client.rest import RESTClientObject
 from kubernetes.config import ConfigException, exec_provider, incluster_config, kube_config
+from urllib3.util.ssl_ import create_urllib3_context, resolve_cert_reqs
 
 from dnslb.errors import ConfigError
-from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.kubernetes.credential_plugin import SUBPROCESS_MODULE_WITH_TIMEOUT
+from dnslb.net.kubernetes.kubeconfig_file import read_kubeconfig, select_context
+from dnslb.net.system.replaced_files import FileSignature, file_signatures
+from dnslb.net.tls import trust_as_curl_does
 
-_TOKEN_AGE_S_MAX = 60.0
-"""How long a token from a file is used before the file is read again, as in client-go."""
+_ENTRY_NAME = "selected"
+"""Replaces the names in a kubeconfig, which the package would quote in its errors."""
 
 
 class NotInPod(ConfigError):
@@ -33,20 +37,18 @@ class NotInPod(ConfigError):
 class ClientConfig:
     """An API server's URL and credentials, from one of the package's loaders.
 
-    The package renews the tokens of credential plugins. It never rereads a kubeconfig's token file,
-    and rereads a pod's by the local time, which can step back. So if ``has_token_file`` is set,
-    this class runs the loader again.
+    ``files`` has the files that it came from, as they were just before. ``context`` is the name of
+    the kubeconfig's context. The package renews the tokens of credential plugins.
     """
 
-    def __init__(self, loader: Any, *, has_token_file: bool) -> None:
-        self._loader = loader
-        self._has_token_file = has_token_file
+    def __init__(self, loader: Any, files: dict[Path, FileSignature], context: str = "") -> None:
+        self.files = files
+        self.context = context
         self._configuration = configuration = Configuration()
         # Ignore the package's proxy detection; `open_pool` applies dnslb's own.
         configuration.proxy = None
         configuration.no_proxy = ""
         loader.load_and_set(configuration)
-        self._loaded_boot = boot_s()
         self.server_url = str(configuration.host)
         self.has_certificate = bool(configuration.cert_file)
 
@@ -61,15 +63,14 @@ class ClientConfig:
         url = self.server_url if "://" in self.server_url else f"http://{self.server_url}"
         configuration.proxy = configuration.proxy or proxy_for(url)
         pool: urllib3.PoolManager = RESTClientObject(configuration).pool_manager
+        if url.startswith("https"):
+            _load_tls_files(pool.connection_pool_kw, configuration.proxy or "")
         return pool
 
     def authorization(self) -> str:
         """Return the current Authorization header, or "". May run a credential plugin."""
         configuration = self._configuration
         with _translate_errors():
-            if self._has_token_file and boot_s() - self._loaded_boot >= _TOKEN_AGE_S_MAX:
-                self._loader.load_and_set(configuration)
-                self._loaded_boot = boot_s()
             # The name of the only key depends on the package's version.
             keys = list(configuration.api_key)
             header = configuration.get_api_key_with_prefix(keys[0]) if keys else None
@@ -84,6 +85,7 @@ def load_service_account(directory: Path) -> ClientConfig:
         raise NotInPod("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
     token_path = directory / "token"
     ca_path = directory / "ca.crt"
+    files = file_signatures((token_path, ca_path))
     # The package's own errors do not name these files.
     for path in (token_path, ca_path):
         if not path.read_bytes().strip():
@@ -92,7 +94,7 @@ def load_service_account(directory: Path) -> ClientConfig:
         str(token_path), str(ca_path), try_refresh_token=False
     )
     with _translate_errors():
-        return ClientConfig(loader, has_token_file=True)
+        return ClientConfig(loader, files)
 
 
 def load_kubeconfig(path: Path, context: str = "") -> ClientConfig:
@@ -102,16 +104,67 @@ def load_kubeconfig(path: Path, context: str = "") -> ClientConfig:
     """
     for module in (exec_provider, kube_config):
         vars(module)["subprocess"] = SUBPROCESS_MODULE_WITH_TIMEOUT
+    files = file_signatures([path])
+    directory = path.absolute().parent
+    selected = select_context(read_kubeconfig(path), context)
+    for field, file in selected.files(directory).items():
+        files |= file_signatures([file])
+        try:
+            file.open("rb").close()
+        except OSError as error:
+            raise ConfigError(f"cannot read the file in its {field}: {error.strerror}") from None
+    document = {
+        "contexts": [
+            {"name": _ENTRY_NAME, "context": {"cluster": _ENTRY_NAME, "user": _ENTRY_NAME}}
+        ],
+        "clusters": [{"name": _ENTRY_NAME, "cluster": selected.cluster}],
+        "users": [{"name": _ENTRY_NAME, "user": selected.user}],
+    }
+    _forget_deleted_temp_files()
     with _translate_errors():
-        # The constructor would split the path at each colon, and skip a missing file.
-        merger = kube_config.KubeConfigMerger("")
-        merger.load_config(str(path))
         loader = kube_config.KubeConfigLoader(
-            merger.config, context or None, config_base_path=str(path.absolute().parent)
+            document, _ENTRY_NAME, config_base_path=str(directory)
         )
-        user_name = loader.current_context["context"].get("user")
-        user = merger.config["users"].get_with_name(user_name, safe=True)
-        return ClientConfig(loader, has_token_file=bool(user) and "tokenFile" in user["user"])
+        return ClientConfig(loader, files, selected.name)
+
+
+def _forget_deleted_temp_files() -> None:
+    """Make the package write embedded certificates again, if /tmp has been cleaned."""
+    path_by_content = vars(kube_config)["_temp_files"]
+    for content, path in list(path_by_content.items()):
+        if not os.path.exists(path):
+            path_by_content.pop(content, None)
+
+
+def _load_tls_files(pool_options: dict[str, Any], proxy: str) -> None:
+    """Replace the files in a pool's options with a TLS context that has their content.
+
+    urllib3 would read them for each connection, when they may be deleted or half replaced.
+    """
+
+    def refuse_to_prompt() -> str:
+        raise ConfigError("its client key is encrypted; store it without a passphrase")
+
+    context = create_urllib3_context(cert_reqs=resolve_cert_reqs(pool_options["cert_reqs"]))
+    trust_as_curl_does(context)
+    ca_file = pool_options.pop("ca_certs")
+    cert_file = pool_options.pop("cert_file")
+    key_file = pool_options.pop("key_file")
+    try:
+        if ca_file:
+            context.load_verify_locations(ca_file)
+        else:
+            context.load_default_certs()
+    except ssl.SSLError:
+        raise ConfigError("its CA certificate is not valid PEM") from None
+    try:
+        if cert_file:
+            context.load_cert_chain(cert_file, key_file, refuse_to_prompt)
+    except ssl.SSLError:
+        raise ConfigError("its client certificate and key are invalid, or do not match") from None
+    pool_options["ssl_context"] = context
+    if ca_file and proxy.startswith("https"):  # urllib3 builds another context for the proxy.
+        pool_options["ca_cert_data"] = b"".join(context.get_ca_certs(binary_form=True))
 
 
 @contextmanager

@@ -13,7 +13,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, read_user_entry
+from dnslb.net.kubernetes.kubeconfig_choice import read_user_entry
+from dnslb.net.kubernetes.kubeconfig_file import as_mapping
 from dnslb.net.kubernetes.request_response_types import as_sentence
 
 _EXIT_STATUS_PATTERN = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
@@ -91,7 +92,8 @@ def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) 
         )
     return (
         "In the kubeconfig, give the context's user one of these: a token, a client "
-        "certificate (for https), a username and password, or a credential plugin."
+        "certificate (for https), a username and password, or a credential plugin. If it has one, "
+        "check that it is indented below `user:`."
     )
 
 

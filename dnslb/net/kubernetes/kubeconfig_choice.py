@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from dnslb.errors import ConfigError
+from dnslb.net.kubernetes.kubeconfig_file import find_entry, read_kubeconfig
 
 
 class KubeconfigSelector:
@@ -26,7 +27,7 @@ class KubeconfigSelector:
         paths = self._kubeconfig_paths(explicit_path)
         documents = [] if paths in self._context_by_paths else list(map(_load_kubeconfig, paths))
         name = next(filter(None, (document.get("current-context") for document in documents)), "")
-        if any(_find_entry(document, "context", name) for document in documents):
+        if any(find_entry(document, "context", name) for document in documents):
             self._context_by_paths.setdefault(paths, str(name))
         return self._context_by_paths.get(paths, "")
 
@@ -44,7 +45,7 @@ class KubeconfigSelector:
         if not (name and docs_by_path):
             return paths[0], name  # Loading this file reports what is wrong with it.
         for path, document in docs_by_path.items():
-            if _find_entry(document, "context", name):
+            if find_entry(document, "context", name):
                 return path, name
         advice = (
             "" if context else ", which dnslb has used since it started; set context= to change it"
@@ -59,12 +60,8 @@ class KubeconfigSelector:
 def read_user_entry(kubeconfig: Path, context: str) -> Mapping[str, object]:
     """Return the user of a context, by default the current one; {} if it cannot be found."""
     document = _load_kubeconfig(kubeconfig)
-    user = _find_entry(document, "context", context or document.get("current-context")).get("user")
-    return _find_entry(document, "user", user)
-
-
-def as_mapping(value: object) -> Mapping[str, object]:
-    return value if isinstance(value, Mapping) else {}
+    user = find_entry(document, "context", context or document.get("current-context")).get("user")
+    return find_entry(document, "user", user)
 
 
 def _env_kubeconfigs() -> tuple[Path, ...]:
@@ -75,17 +72,7 @@ def _env_kubeconfigs() -> tuple[Path, ...]:
 
 
 def _load_kubeconfig(kubeconfig: Path) -> Mapping[str, object]:
-    import yaml  # noqa: PLC0415 - lazy: seldom needed
-
     try:
-        return as_mapping(yaml.safe_load(kubeconfig.read_text(encoding="utf-8")))
-    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+        return read_kubeconfig(kubeconfig)
+    except (OSError, ValueError, ConfigError):
         return {}  # Loading the client configuration reports this error.
-
-
-def _find_entry(document: Mapping[str, object], kind: str, name: object) -> Mapping[str, object]:
-    items = document.get(f"{kind}s")
-    for item in map(as_mapping, items if isinstance(items, list) else ()):
-        if item.get("name") == name:
-            return as_mapping(item.get(kind))
-    return {}

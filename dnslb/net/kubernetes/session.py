@@ -17,8 +17,10 @@ import trio
 
 from dnslb.errors import ConfigError, KubernetesRefusal
 from dnslb.net.clock import mono_s
+from dnslb.net.kubernetes.reloading_connection import ReloadingConnection
 from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.threads import CancellableCall, make_cancellable_call, run_in_thread
+from dnslb.net.system.replaced_files import ReplacementWarning
 
 if TYPE_CHECKING:
     from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
@@ -35,13 +37,15 @@ class ApiSession:
 
     ``connect`` is a blocking function that loads the client configuration and may raise
     `ConfigError`. A request that gets a 401 had no effect, and is repeated once with freshly loaded
-    credentials: tokens and certificates get rotated, and the `kubernetes` package does not reload
-    every kind.
+    credentials, because those of a plugin can be revoked without any change to a file.
     """
 
     def __init__(self, connect: Callable[[], ApiServerConnection]) -> None:
         self._connect = connect
-        self._connection: ApiServerConnection | None = None
+        self._connection: ReloadingConnection | None = None
+        # The connection before `disconnect`, in case its files have become unusable.
+        self._fallback: ReloadingConnection | None = None
+        self._warning = ReplacementWarning()
         self._load_lock = trio.Lock()
         self._call_limiter = trio.CapacityLimiter(CONCURRENT_CALLS_MAX)
         self._watch_limiter = trio.CapacityLimiter(WATCHES_MAX)
@@ -51,18 +55,31 @@ class ApiSession:
         """The number of threads in calls and watches, including those of cancelled callers."""
         return int(self._call_limiter.borrowed_tokens + self._watch_limiter.borrowed_tokens)
 
-    async def ensure_connected(self) -> ApiServerConnection:
+    async def ensure_connected(self) -> ReloadingConnection:
         """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
         async with self._load_lock:
             if self._connection is None:
-                self._connection = await run_in_thread(
-                    self._connect, self._call_limiter, make_cancellable_call()
-                )
+                self._connection = await self._load()
+                self._fallback = None
             return self._connection
+
+    async def _load(self) -> ReloadingConnection:
+        try:
+            connection = await run_in_thread(
+                self._connect, self._call_limiter, make_cancellable_call()
+            )
+        except ConfigError as error:
+            if self._fallback is None:
+                raise
+            self._warning.report(str(error))
+            return self._fallback
+        self._warning.clear()
+        return ReloadingConnection(connection, self._warning)
 
     def disconnect(self) -> None:
         """Close the connection. The next request loads the client configuration again."""
         if self._connection is not None:
+            self._fallback = self._connection
             self._discard_connection(self._connection)
 
     async def request(self, request: Request, body: bytes | None = None) -> ApiResponse:
@@ -90,20 +107,20 @@ class ApiSession:
         return await self._open_watch(await self._connect_or_refuse(), request, resource_version)
 
     async def _open_watch(
-        self, connection: ApiServerConnection, request: Request, resource_version: str
+        self, connection: ReloadingConnection, request: Request, resource_version: str
     ) -> WatchStream:
         call_state = make_cancellable_call()
         start_watch = partial(connection.open_watch, request, resource_version, call_state)
         line_reader = await run_in_thread(start_watch, self._watch_limiter, call_state)
         return WatchStream(line_reader, call_state, self._watch_limiter)
 
-    async def _connect_or_refuse(self) -> ApiServerConnection:
+    async def _connect_or_refuse(self) -> ReloadingConnection:
         try:
             return await self.ensure_connected()
         except ConfigError as error:
             raise KubernetesRefusal(str(error)) from error
 
-    def _discard_connection(self, connection: ApiServerConnection) -> None:
+    def _discard_connection(self, connection: ReloadingConnection) -> None:
         if self._connection is connection:
             self._connection = None
         connection.close()

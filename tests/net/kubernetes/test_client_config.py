@@ -1,4 +1,4 @@
-"""Service accounts and kubeconfigs are loaded, and their rotated tokens are read."""
+"""Service accounts and kubeconfigs are loaded."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ConfigError
-from dnslb.net.kubernetes import client_config
 from dnslb.net.kubernetes.client_config import load_kubeconfig, load_service_account
 from dnslb.net.kubernetes.connection import ApiServerConnection
 
@@ -41,31 +40,31 @@ def test_ipv6_address_of_the_api_server_gets_brackets(service_account_dir: Path)
     assert load_service_account(service_account_dir).server_url == "https://[::1]:1"
 
 
-@pytest.mark.parametrize("is_pod", [True, False], ids=["pod", "kubeconfig"])
-def test_token_file_is_reread_after_a_minute(
-    service_account_dir: Path, monkeypatch: pytest.MonkeyPatch, is_pod: bool
-) -> None:
-    monkeypatch.setattr(client_config, "boot_s", lambda: 0.0)
-    kubeconfig = write_kubeconfig(service_account_dir, {"tokenFile": "token"})
-    config = load_service_account(service_account_dir) if is_pod else load_kubeconfig(kubeconfig)
-    (service_account_dir / "token").write_text("second")
+@pytest.mark.parametrize("empty", [None, ""])
+def test_empty_field_is_absent(service_account_dir: Path, empty: str | None) -> None:
+    fields = ("token", "exec", "auth-provider", "client-certificate", "client-key-data", "username")
+    path = write_kubeconfig(
+        service_account_dir, dict.fromkeys(fields, empty) | {"tokenFile": "token"}
+    )
+    document = json.loads(path.read_text())
+    fields = ("certificate-authority", "proxy-url", "tls-server-name", "insecure-skip-tls-verify")
+    document["clusters"][0]["cluster"] |= dict.fromkeys(fields, empty)
+    document["users"].append({"name": empty, "user": empty})
+    path.write_text(json.dumps(document))
+    config = load_kubeconfig(path)
     assert config.authorization() == "Bearer first"
-    monkeypatch.setattr(client_config, "boot_s", lambda: 60.0)
-    assert config.authorization() == "Bearer second"
+    assert config.open_pool(1, []).connection_pool_kw["ssl_context"].check_hostname
 
 
-def test_token_of_a_plugin_is_kept_until_it_expires(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_token_of_a_plugin_is_kept_until_it_expires(tmp_path: Path) -> None:
     version = "client.authentication.k8s.io/v1"
     output = tmp_path / "output"
     credential = {"apiVersion": version, "kind": "ExecCredential", "status": {"token": "first"}}
     output.write_text(json.dumps(credential))
     plugin = {"apiVersion": version, "command": "/bin/cat", "args": [str(output)]}
-    monkeypatch.setattr(client_config, "boot_s", lambda: 0.0)
+    plugin["env"] = [{"name": "PROFILE", "value": ""}]
     config = load_kubeconfig(write_kubeconfig(tmp_path, {"exec": plugin}))
     output.write_text(output.read_text().replace("first", "second"))
-    monkeypatch.setattr(client_config, "boot_s", lambda: 600.0)
     assert config.authorization() == "Bearer first"
 
 
@@ -98,6 +97,6 @@ def test_kubeconfig_may_have_colons_in_its_name_a_bom_and_crlf(tmp_path: Path) -
 def test_inline_key_is_written_to_a_private_file(tmp_path: Path) -> None:
     encoded_secret = base64.b64encode(b"secret").decode()
     user = {"client-certificate-data": encoded_secret, "client-key-data": encoded_secret}
-    pool = load_kubeconfig(write_kubeconfig(tmp_path, {**user})).open_pool(1, [])
-    key_file = Path(pool.connection_pool_kw["key_file"])
+    config = load_kubeconfig(write_kubeconfig(tmp_path, {**user}))
+    key_file = Path(config._configuration.key_file)
     assert (key_file.read_text(), key_file.stat().st_mode & 0o777) == ("secret", 0o600)

@@ -21,13 +21,16 @@ from dnslb.errors import (
     KubernetesTemporary,
 )
 from dnslb.net.clock import boot_s
+from dnslb.net.kubernetes import reloading_connection
 from dnslb.net.kubernetes.session import CONCURRENT_CALLS_MAX, make_connector
 from dnslb.net.kubernetes.threads import CancellableCall
+from dnslb.net.system import replaced_files
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE, USER, ClientFiles
 from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api, wait_until_idle
 from tests.election.kubernetes.real_client import real_client
 from tests.net.certificates import CertificateAuthority
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.kubernetes.kube_namespace import KubeNamespace, shipped_rbac_rules
 
 SECRET = "c2VjcmV0-very-secret"
@@ -67,6 +70,7 @@ async def test_in_a_pod_its_service_account_is_used(
 async def test_a_token_that_was_replaced_is_read_again_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(reloading_connection, "RELOAD_WAIT_S_MAX", WAIT_TIMEOUT_S)
     """The package alone would keep using the old token for a minute, which is longer than
     a lease.
     """
@@ -76,10 +80,13 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
         kube_api.api.users_by_token = {"another": USER}
         (directory / "token").write_text("another")
         assert await client.replace(lease, {"leaseTransitions": 1}) is not None
-        assert [request.status for request in kube_api.api.requests] == [201, 401, 200]
+        assert [request.status for request in kube_api.api.requests] == [201, 200]
 
 
-async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
+async def test_rejected_token_is_reloaded_even_if_no_file_seems_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replaced_files, "file_signature", lambda path: None)
     async with running_api(tmp_path) as kube_api:
         client = kube_api.make_client()
         await client.read(ObjectKind.LEASE, NAME)
