@@ -33,7 +33,7 @@ _COMMAND_ID_PATTERN = re.compile(r"[0-9A-Za-z-]{0,64}")
 _KEYS = frozenset(
     (
         *("kind", "subjects", "reason", "lb", "expires_at", "for_seconds"),
-        *("insist", "delete", "timeout", "wait"),
+        *("insist", "delete", "timeout", "wait", "keep_others"),
     )
 )
 _SUBJECT_LIMITS_BY_KIND: Mapping[CommandKind, tuple[int, int, str]] = {
@@ -119,7 +119,12 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         delete=_bool(fields, "delete"),
         wait=_bool(fields, "wait"),
         for_s=_parse_seconds_field(fields, "for_seconds"),
+        keep_others=_bool(fields, "keep_others"),
     )
+    if command.keep_others and kind not in ("drain", "clear"):
+        raise Malformed("keep_others: only drain and clear can keep other overrides")
+    if command.keep_others and not command.reason:
+        raise Malformed("keep_others: requires a reason, which identifies your own drains")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
     timeout_s = _parse_seconds_field(fields, "timeout")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import endpoint_name
+from dnslbctl.state.folding import Fold, fold_names
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
@@ -46,13 +48,15 @@ def endpoints_page(
     all_endpoints: Sequence[messages.Endpoint] = (),
     unread_reason: str = "",
     changes: Sequence[messages.Change] = (),
+    should_fold: bool = False,
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
     With `show_name_column`, the endpoints are not grouped, and each row names its load balancer
     instead. If `endpoints` has been filtered, pass the full list as `all_endpoints`; it is needed
     to tell which priority is active. `unread_reason` explains unknown DNS records, if the cause
-    is known. `changes` shows which endpoints are about to be published.
+    is known. `changes` shows which endpoints are about to be published. With `should_fold`,
+    an endpoint that has the same state in many names gets one row, with the first name's timings.
     """
     if not endpoints:
         return ["no endpoints are configured"]
@@ -68,18 +72,41 @@ def endpoints_page(
         reason = _endpoint_reason(endpoint, tiers, unread_reason, pending_keys)
         return (*_row(endpoint, now, terminal, minutes), reason)
 
+    def state_of(endpoint: messages.Endpoint) -> Hashable:
+        state, in_dns, votes, *_, reason = status_cells(endpoint)
+        return name_of(endpoint), state, in_dns, votes, reason
+
+    labelled = [(endpoint["lb"], endpoint) for endpoint in endpoints]
+    if should_fold:
+        labelled = [*_label_folds(fold_names(endpoints, state_of, itemgetter("lb")), terminal)]
+    footer = []
+    if len(labelled) < len(endpoints):
+        footer = ["", f"Add --expand to list all {len(endpoints):,} endpoints."]
     if show_name_column:
-        named_rows = [(e["lb"], name_of(e), *status_cells(e)) for e in endpoints]
-        return table(("NAME", *header), named_rows, terminal, right=(5,), optional_column=5)
+        named_rows = [(label, name_of(e), *status_cells(e)) for label, e in labelled]
+        lines = table(("NAME", *header), named_rows, terminal, right=(5,), optional_column=5)
+        return lines + footer
     rows: list[Sequence[Cell]] = []
     # Use a single table, so that columns align across load balancers.
-    previous_lb = ""
-    for endpoint in endpoints:
-        if endpoint["lb"] != previous_lb:
-            previous_lb = endpoint["lb"]
-            rows.append(((previous_lb, "bold"), *("",) * (len(header) - 1)))
+    previous_heading = None
+    for label, endpoint in labelled:
+        if (label, endpoint["lb"]) != previous_heading:
+            previous_heading = (label, endpoint["lb"])
+            rows.append(((label, "bold"), *("",) * (len(header) - 1)))
         rows.append((f"  {name_of(endpoint)}", *status_cells(endpoint)))
-    return table(header, rows, terminal, right=(4,), optional_column=4)
+    return table(header, rows, terminal, right=(4,), optional_column=4) + footer
+
+
+def _label_folds(
+    folds: Sequence[Fold[messages.Endpoint]], terminal: Terminal
+) -> Iterator[tuple[str, messages.Endpoint]]:
+    """Yield the first endpoint of each fold, after its name or the number of its names."""
+    for fold in folds:
+        first = fold.items[0]
+        if fold.is_group:
+            yield f"{terminal.symbol('folded')} {fold.count_text('name')}", first
+        else:
+            yield first["lb"], first
 
 
 def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from dnslbctl.state.folding import fold_names
 from dnslbctl.text.display_terms import override_target, unmatched_note
 from dnslbctl.text.output import Terminal, format_expiry, table
 
@@ -12,20 +13,49 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 
+class _Row(NamedTuple):
+    type: str
+    target: str
+    name: str
+    by: str
+    expiry: str
+    reason: str
+
+
 def overrides_page(
-    overrides: Sequence[messages.StandingOrder], now: str, terminal: Terminal
+    overrides: Sequence[messages.StandingOrder],
+    now: str,
+    terminal: Terminal,
+    *,
+    should_fold: bool = False,
 ) -> list[str]:
+    """Render the table. With `should_fold`, rows that differ only in their name become one."""
     if not overrides:
         return ["no active overrides, pauses or approvals"]
     rows = [
-        (
-            override["kind"],
-            override_target(override) + unmatched_note(override),
-            override["lb"] or "",
-            override["by"],
-            format_expiry(override["expires_at"], now),
-            override["reason"],
+        _Row(
+            type=override["kind"],
+            target=override_target(override) + unmatched_note(override),
+            name=override["lb"] or "",
+            by=override["by"],
+            expiry=format_expiry(override["expires_at"], now),
+            reason=override["reason"],
         )
         for override in overrides
     ]
-    return table(("TYPE", "TARGET", "NAME", "BY", "EXPIRY", "REASON"), rows, terminal)
+    if should_fold:
+        rows = _fold_rows(rows, terminal)
+    lines = table([field.upper() for field in _Row._fields], rows, terminal)
+    if len(rows) < len(overrides):
+        lines += ["", f"dnslbctl overrides --expand lists all {len(overrides):,} entries."]
+    return lines
+
+
+def _fold_rows(rows: Sequence[_Row], terminal: Terminal) -> list[_Row]:
+    folded_rows = []
+    for fold in fold_names(rows, lambda row: row._replace(name=""), lambda row: row.name):
+        row = fold.items[0]
+        if fold.is_group:
+            row = row._replace(name=f"{terminal.symbol('folded')} {fold.count_text('name')}")
+        folded_rows.append(row)
+    return folded_rows

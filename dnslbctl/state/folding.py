@@ -1,4 +1,4 @@
-"""Groups the changes or events that one server caused in many names. No I/O."""
+"""Groups the changes, events, overrides or endpoints of one server in many names. No I/O."""
 
 from __future__ import annotations
 
@@ -114,6 +114,13 @@ def _fold(
 def fold_changes(changes: Sequence[messages.Change]) -> list[Fold[messages.Change]]:
     """Group the changes that have the same state, and remove and add the same addresses."""
     return _fold(changes, _describe_change, history_cut_at(changes))
+
+
+def fold_names(
+    items: Iterable[T], get_effect: Callable[[T], Hashable], get_name: Callable[[T], Hashable]
+) -> list[Fold[T]]:
+    """Group the items that have the same effect in different names, whenever they began."""
+    return _fold(items, lambda item: Occurrence(get_effect(item), get_name(item), None), None)
 
 
 def history_cut_at(changes: Iterable[messages.Change]) -> str | None:

@@ -37,7 +37,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         (
             "A server is an address or a CNAME target. It is partly down if some of its checks "
             "fail and others pass. IN DNS counts the names that currently publish it. NAME selects "
-            "the servers of one load balancer; the figures still cover all their names."
+            "the servers of one load balancer; the figures still cover all their names. For a "
+            "drained server, CAUSE shows when it is safe to stop."
         ),
         "servers",
         "servers --state down,unstable --site fra",
@@ -111,6 +112,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
         'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
+        "drain 192.0.2.7 --reason deployment --for 30m --keep-others --wait",
         "drain site:fra --reason INC-1234",
     ),
     "force-up": (
@@ -121,7 +123,12 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         f"Use it when a broken server passes its health check. Undo it with clear. {_ENDPOINT}",
         'force-down 192.0.2.7 --reason "serves stale data" --for forever',
     ),
-    "clear": (_CLEAR_HELP, "clear 192.0.2.7 --wait", "clear 192.0.2.7 192.0.2.8"),
+    "clear": (
+        _CLEAR_HELP,
+        "clear 192.0.2.7 --wait",
+        "clear 192.0.2.7 192.0.2.8",
+        "clear 192.0.2.7 --reason deployment --keep-others --wait",
+    ),
     "undrain": (_CLEAR_HELP, "undrain 192.0.2.7"),
     "pause": (
         "Health checks continue, but failed endpoints stay in DNS until the pause ends.",

@@ -183,3 +183,34 @@ def test_events_of_a_period_show_their_date(served, cli, monkeypatch, flags):
     use_terminal(monkeypatch)
     period = ("--since", "1970-01-01T12:00:00Z", "--until", "1970-01-03T00:00:00Z")
     assert cli.ctl("events", FAILED[0], *period, *flags)[1].startswith("1970-01-02")
+
+
+@pytest.mark.parametrize("command", [("overrides",), ("why", FAILED[0])])
+def test_names_of_one_server_are_folded_only_on_a_terminal(served, cli, monkeypatch, command):
+    served.sim.command("drain", FAILED[0])
+    served.sim.command("force-down", FAILED[0], lb="n003.example.org")
+    served.daemon.fake_ops.set_status(served.sim.status)
+    assert cli.ctl(*command)[1].count(".example.org") == 6
+    use_terminal(monkeypatch)
+    output = cli.ctl(*command)[1]
+    assert "▸ 5 names" in output
+    assert output.count(".example.org") == output.count("n003.example.org") == 1
+    assert cli.ctl(*command, "--expand")[1].count(".example.org") == 6
+    assert len(json.loads(cli.ctl(*command, "--json")[1])) == 6
+
+
+@pytest.mark.parametrize("kind", ["drain", "clear"])
+def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monkeypatch, kind):
+    bodies = []
+    post = Client.post
+
+    def record_post(client, target, value, *args, **kwargs):
+        bodies.append(value)
+        return post(client, target, value, *args, **kwargs)
+
+    monkeypatch.setattr(Client, "post", record_post)
+    assert cli.ctl(kind, HEALTHY, "--keep-others")[0] == 2
+    assert cli.ctl(kind, HEALTHY, "--reason", "deployment")[0] == 0
+    assert cli.ctl(kind, HEALTHY, "--reason", "deployment", "--keep-others")[0] == 0
+    assert ["keep_others" in body for body in bodies] == [False, True]
+    assert [command.keep_others for command in served.commands] == [False, True]

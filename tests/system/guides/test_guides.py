@@ -251,7 +251,7 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
-    (script,) = code_blocks("docs/guides/rolling-deploys.md", "sh")
+    script = code_blocks("docs/guides/rolling-deploys.md", "sh")[0]
     script = script.replace("--timeout 60", "--timeout 1")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
     restart_flag = tmp_path / "restarting"
