@@ -16,6 +16,7 @@ from dnslb.decide.selection.inputs import (
     best_healthy_priority,
     by_family,
     required_minimums,
+    skipped_priorities,
 )
 from dnslb.model.balancers.loadbalancer import Policy
 
@@ -36,8 +37,10 @@ def cordon_exemptions(
 
     They are needed if no uncordoned address is healthy. Otherwise, only addresses of the best
     priority that has a healthy uncordoned address can be needed, for their address family or for
-    `min-published`. Keeping one of a better priority would prevent the failover.
+    `min-published`. Keeping one of a better priority would prevent the failover. The addresses of
+    a skipped priority are neither needed nor an alternative.
     """
+    candidates = _without_skipped_priorities(candidates, cordoned)
     best_priority = best_healthy_priority(c for c in candidates if c.address not in cordoned)
     if best_priority == math.inf:
         return dict.fromkeys(_last_resort(candidates, cordoned), CordonExemption.NO_OTHER_ADDRESS)
@@ -52,6 +55,16 @@ def cordon_exemptions(
         kept_addresses = _addresses_for_minimum(group, cordoned.difference(exemptions), minimum)
         exemptions |= dict.fromkeys(kept_addresses, CordonExemption.MIN_PUBLISHED)
     return exemptions
+
+
+def _without_skipped_priorities(
+    candidates: Sequence[AddressCandidate], cordoned: set[str]
+) -> list[AddressCandidate]:
+    """Drop the priorities that are skipped once the cordons that IPv4 can spare are drained."""
+    drained = cordoned.difference(_last_resort(by_family(candidates)["A"], cordoned))
+    after_drains = [c._replace(state="drained") if c.address in drained else c for c in candidates]
+    skipped = skipped_priorities(after_drains)
+    return [c for c in candidates if c.priority not in skipped]
 
 
 def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[str]) -> list[str]:

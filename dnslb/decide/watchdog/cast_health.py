@@ -116,6 +116,22 @@ def disputed_addresses(
     return [address for address in unknown_addrs if address in addrs]
 
 
+def active_addresses(
+    lb: LoadBalancer, up_priorities: Mapping[str, int], unknown_in_dns: Collection[str]
+) -> dict[str, int]:
+    """Return the serving addresses of the priority that replaces a failed one, with that priority.
+
+    A priority that lists IPv4 addresses is skipped while only a later one has one that is serving.
+    """
+    serving = [*up_priorities.items()]
+    serving += [(e.address, e.priority) for e in lb.endpoints if e.address in unknown_in_dns]
+    ipv4_priority = min((p for address, p in serving if rtype_of(address) == "A"), default=0)
+    better_endpoints = (e for e in lb.endpoints if e.priority < ipv4_priority)
+    skipped = {e.priority for e in better_endpoints if rtype_of(e.address) == "A"}
+    active_priority = min(set(up_priorities.values()) - skipped, default=ipv4_priority)
+    return {address: priority for address, priority in serving if priority == active_priority}
+
+
 def beyond_min_published(
     lb: LoadBalancer, priorities: Mapping[str, int], failing_addrs: list[str]
 ) -> list[str]:
