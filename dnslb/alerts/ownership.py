@@ -6,12 +6,12 @@ incident, each derives a *shared id* from its kind, so that a pager shows it onc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
 from dnslb.alerts.problems import digest
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.state.notified_incidents import Incident
 
 Origin = Literal["local", "leaderless", "stand-in", "stranded"]
@@ -30,16 +30,14 @@ REPLICA_SHARED_KINDS = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
 """The kinds that the other replicas, and this one's replacement, report under the same id."""
 CUT_OFF_KINDS = (Kind.RAFT_NO_LEADER, *REPLICA_SHARED_KINDS)
 """A follower that has one of these alerts may not know the cluster's incidents."""
-_PROCESS_KINDS = (Kind.NOTIFY_FAILED, Kind.CRASH_LOOP)
-"""The kinds that only the instance that has them knows of, with any election."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
     """The rules of one installation."""
 
-    local_kinds: Container[str]
-    """Further kinds that only this instance knows of, which depend on the election."""
+    polls_members: bool
+    """Whether the leader learns of the members' alerts that have `Entry.is_polled`."""
     owner_id: str
     """Identifies the installation."""
     get_term: Callable[[], int | None]
@@ -47,8 +45,9 @@ class Ownership:
 
     def is_always_own(self, kind: str, severity: str) -> bool:
         """Return whether an instance reports an alert itself, whether or not it leads."""
-        if kind in self.local_kinds or kind in _PROCESS_KINDS:
-            return True
+        entry = entry_of(kind)
+        if entry.owner == "member":
+            return not (entry.is_polled and self.polls_members)
         return severity == "critical" and kind in LEASE_RISK_KINDS
 
     def origin(self, incident: Incident) -> Origin:

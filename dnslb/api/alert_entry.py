@@ -13,6 +13,12 @@ Scope = Literal[
 A "name" is a load balancer or one of its RRsets, a "change" is a held change, and a "host" is an
 agent or a member. With "all", the alert concerns the whole instance or cluster.
 """
+Owner = Literal["cluster", "member"]
+"""Whose alert it is.
+
+Any leader can evaluate an alert of the "cluster", so the leader sends it. Only the affected
+"member" can evaluate one about itself, so it sends that whether or not it leads.
+"""
 Steps = Literal[
     "diagnose",
     "restart-member",
@@ -57,6 +63,9 @@ class Entry(NamedTuple):
     """The `dnslbctl` command whose form the console offers for it."""
     steps: Steps = "diagnose"
     """The shell commands that the console suggests for it."""
+    owner: Owner = "cluster"
+    is_polled: bool = False
+    """Whether a Raft leader fetches it from its member, and sends it on that member's behalf."""
     is_shared: bool = False
     """Whether it applies to every member, although the daemon of only one raises it."""
     skips_hold_down: bool = False

@@ -25,7 +25,7 @@ ZONE_ERROR = AlertKey(Kind.ZONE_ERROR, "example.org")
     [(1, 30, True), (12, 30, True), (1, 5, False), (60, 30, False)],
 )
 def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failure_age_s, is_sent):
-    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker = IncidentTracker("example", lambda: 1, START)
     now = START.advanced_by(uptime_s)
     alert = StatusAlert.new("critical", kind, "www", "www is down", "look")
     problems = {
@@ -39,7 +39,7 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
 
 @pytest.mark.parametrize("has_lasting_leader", [True, False])
 def test_hold_down_continues_when_a_problem_moves_to_the_other_log(has_lasting_leader):
-    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker = IncidentTracker("example", lambda: 1, START)
     tracker.start((), START)
     problems = {ALL_DOWN: Problem(StatusAlert.new("critical", *ALL_DOWN, "bad", "look"), ALL_DOWN)}
     for second in range(60, 70):
@@ -52,7 +52,7 @@ def test_hold_down_continues_when_a_problem_moves_to_the_other_log(has_lasting_l
 
 def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
     earlier, _ = leader_with_unstored_page(ALL_DOWN)
-    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker = IncidentTracker("example", lambda: 1, START)
     tracker.set_stored_incidents(earlier.tracker.shared_log.incidents)
     now = START.advanced_by(1)
     key = AlertKey(Kind.FAILOVER_BLOCKED, "www")
@@ -64,7 +64,7 @@ def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
 @pytest.mark.parametrize(("name", "message_count"), [("www", 0), ("api", 1)])
 def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, message_count):
     leader, _ = leader_with_unstored_page(ALL_DOWN)
-    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker = IncidentTracker("example", lambda: 1, START)
     tracker.set_stored_incidents(leader.tracker.shared_log.incidents)
     key = AlertKey(Kind.FAILOVER_BLOCKED, name)
     alert = StatusAlert.new("critical", *key, "bad", "look")
@@ -78,7 +78,7 @@ def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, messa
 def test_members_without_a_lasting_leader_share_an_id_however_they_show_an_outage():
     ids = []
     for shown_kind in (Kind.ALL_DOWN, Kind.OUTAGE):
-        tracker = IncidentTracker((), "example", lambda: 1, START)
+        tracker = IncidentTracker("example", lambda: 1, START)
         tracker.start((), START)
         alert = StatusAlert.new("critical", shown_kind, "www", "www is down", "look")
         problems = {ALL_DOWN: Problem(alert, ALL_DOWN)}
@@ -99,7 +99,7 @@ def test_new_leader_uses_the_id_of_followers_that_stand_in(term, uptime_s, led_s
     problems = {ALL_DOWN: Problem(alert, ALL_DOWN, failed_wall=START.wall + uptime_s)}
     ids = []
     for is_leader in (True, False):
-        tracker = IncidentTracker((), "example", lambda: term, START)
+        tracker = IncidentTracker("example", lambda: term, START)
         tracker.start((), START)
         for second in range(uptime_s - led_s, uptime_s):
             tracker.update({}, START.advanced_by(second), is_leader=is_leader, can_send=True)
@@ -118,7 +118,7 @@ class Member:
 
     def __init__(self, own_incidents: tuple[Incident, ...] = ()) -> None:
         self.now = START
-        self.tracker = IncidentTracker((), "example", lambda: 1, START)
+        self.tracker = IncidentTracker("example", lambda: 1, START)
         self.tracker.start(own_incidents, START)
         self.messages: list[tuple[str, str]] = []
 
@@ -251,7 +251,7 @@ def test_new_leader_gives_another_outage_its_own_id():
 
 def states_sent(*stages: dict[AlertKey, Problem]) -> list[tuple[str, str]]:
     """Return the state and kind of a leader's messages, if each stage lasts 15 s."""
-    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker = IncidentTracker("example", lambda: 1, START)
     messages = []
     for second in range(15 * len(stages)):
         now = START.advanced_by(second)
@@ -336,7 +336,7 @@ def test_new_leader_sends_an_undelivered_page_of_both_logs_once(
     def stand_in(name):
         key = AlertKey(Kind.FAILOVER_BLOCKED, name)
         problems = {key: Problem(StatusAlert.new("critical", *key, "bad", "look"), key)}
-        tracker = IncidentTracker((), "example", lambda: 1, START)
+        tracker = IncidentTracker("example", lambda: 1, START)
         tracker.start((), START)
         for second in range(15):
             now = START.advanced_by(second)
@@ -364,7 +364,7 @@ def test_page_that_a_brief_leader_could_not_deliver_is_sent_by_its_successor():
 
     def lead_without_delivering(stored, seconds, *, is_lasting):
         now = START.advanced_by(seconds.start)
-        tracker = IncidentTracker((), "example", lambda: 1, now)
+        tracker = IncidentTracker("example", lambda: 1, now)
         tracker.start((), now)
         tracker.set_stored_incidents(stored)
         for now in map(START.advanced_by, seconds):
@@ -427,3 +427,28 @@ def test_stand_in_page_that_the_leader_has_resolved_opens_again_if_its_alert_sti
     assert states_of(member) == []
     member.run(11, ALL_DOWN, is_leader=False, is_attended=False)
     assert [state for state, _ in member.messages] == ["firing"] * 2
+
+
+@pytest.mark.parametrize("kind", [Kind.CHECKS_LATE, Kind.JOURNAL, Kind.CERTIFICATE_NOT_IN_FORCE])
+def test_warning_about_a_member_stays_with_it_through_a_leader_change(kind):
+    key = AlertKey(kind, "m1")
+    problems = {key: Problem(StatusAlert.new("warning", *key, "bad", "look"), key)}
+    member, successor = Member(), Member()
+    member.run_with(70, problems, is_leader=True, is_attended=True)
+    ((_, incident_id),) = member.messages
+    stored = member.tracker.cluster.incidents
+    for tracker in (member.tracker, successor.tracker):
+        tracker.set_stored_incidents(stored)
+    member.run_with(200, problems, is_leader=False, is_attended=True)
+    successor.run(200, is_leader=True)
+    assert member.messages + successor.messages == [("firing", incident_id)]
+    member.run(70, is_leader=False)
+    assert member.messages[1:] == [("resolved", incident_id)]
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_only_the_leader_sends_an_alert_that_it_polls_from_a_member(is_leader):
+    member = Member()
+    member.tracker = IncidentTracker("example", lambda: 1, START, polls_members=True)
+    member.run(15, AlertKey(Kind.CERTIFICATE_ENDS, "m2"), is_leader=is_leader)
+    assert len(member.messages) == is_leader

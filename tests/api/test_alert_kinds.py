@@ -52,6 +52,7 @@ These have the severity `info`. They appear in `dnslbctl status`, and send no no
 
 | title | kind | meaning | what to do |
 |---|---|---|---|"""
+MEMBER_LINE = "- **About:** [one member](../operations/alerting.md#in-a-cluster)\n"
 RUNBOOKS_BY_SECTION = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
 SHARED_SENTENCES = RUNBOOKS_BY_SECTION.pop("shared")
 NOTICES = sorted(kind for kind in Kind if kind.entry.severities == ("info",))
@@ -82,6 +83,7 @@ def render_runbook(kind: Kind, runbook: dict[str, str]) -> str:
         f'### <a id="{kind}"></a>{render_title(kind)}: `{kind}`\n\n'
         f"{entry.meaning}\n\n"
         f"- **Severity:** {', '.join(entry.severities)}\n"
+        f"{MEMBER_LINE if entry.owner == 'member' else ''}"
         f"- **Effect on clients:** {text['impact']}\n"
         f"- **Confirm:** {text['confirm']}\n"
         f"- **What to do:** {action}\n"

@@ -43,9 +43,8 @@ class Coordinator:
     """
     report_sources: tuple[ReportSource, ...] = ()
     """The sources that deliver health reports from other members."""
-    local_alert_kinds: frozenset[str] = frozenset()
-    """Alert kinds that are local to this instance, so that another instance may not know of them.
-    """
+    polls_member_alerts = False
+    """Whether the leader learns of the alerts that other instances put in `member_alerts`."""
     successors: SuccessorCandidates | None = None
     """The instances that could take over the lease; None for a singleton."""
 

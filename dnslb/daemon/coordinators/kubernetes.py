@@ -11,7 +11,6 @@ from dnslb import __version__
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import Counters
-from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.kubernetes.client import KubernetesClient
@@ -22,7 +21,6 @@ from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successor_probes import LeaseSuccessorProber
 from dnslb.errors import CommandRefused
 from dnslb.model.election.lease import Lease
-from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
@@ -87,8 +85,6 @@ class KubernetesCoordinator(Coordinator):
         )
         self._identity = identity
         super().__init__(daemon, store, elector, cluster)
-        lease_kinds = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
-        self.local_alert_kinds = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessorProber(
             identity, client, elector, daemon.probe_providers
         )

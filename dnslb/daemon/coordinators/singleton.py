@@ -14,7 +14,6 @@ from dnslb.election.interfaces import DaemonServices
 from dnslb.election.singleton import STATE_FILE_NAME, SingletonElector, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import (
-    STATE_DIRECTORY_KIND,
     DirectoryGuardedElector,
     StateDirectoryMonitor,
 )
@@ -50,7 +49,6 @@ class SingletonCoordinator(Coordinator):
         cluster = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
         guarded_elector = DirectoryGuardedElector(elector, self._directory_monitor)
         super().__init__(daemon, self._store, guarded_elector, cluster)
-        self.local_alert_kinds = frozenset((STATE_DIRECTORY_KIND,))
 
     async def _run(self) -> None:
         async with trio.open_nursery() as nursery:

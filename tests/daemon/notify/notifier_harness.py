@@ -92,7 +92,6 @@ class NotifierHarness:
         self.status = Watchable(empty_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._publish_status)
         coordinator = Coordinator(None, store, None, SimpleNamespace(view=lambda: self))
-        coordinator.local_alert_kinds = frozenset({NO_LEADER_KEY[0]})
         self.notifier = AlertNotifier(
             SimpleNamespace(notify=config, instance_id="n1", owner_id="example"),
             clock,

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.api.quorum import majority
 from dnslb.api.text import join_words
@@ -53,6 +54,7 @@ class PeerAlertEvaluator:
         self._first_seen_mono: dict[str, float] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds: set[str] = {Kind.CONFIG_DIFFERS, Kind.RAFT_REFUSED, Kind.RAFT_CLOCK}
+        self._peer_kinds.update(kind for kind in Kind if kind.entry.is_polled)
         # For each unreachable member, the alert that was last shown about it.
         self._unreachable_alerts_by_peer: dict[str, AlertText] = {}
         self._no_tolerance_since = self.node.clock.now().mono
@@ -85,10 +87,11 @@ class PeerAlertEvaluator:
     def _add_polled_alerts(self, alerts: AlertsByKey, peer: str) -> None:
         """Add the alerts that a peer reports about itself."""
         for alert in self.poller.alerts_by_peer.get(peer, ()):
-            if alert.subject == peer:
+            if AlertKey(alert.kind, alert.subject).unqualified.subject == peer:
                 self._peer_kinds.add(alert.kind)
                 message = f"{peer}: {alert.sentence}"
-                alerts[PeerKind(alert.kind), peer] = AlertText(alert.severity, message, alert.next)
+                text = AlertText(alert.severity, message, alert.next)
+                alerts[PeerKind(alert.kind), alert.subject] = text
 
     def _add_unreachable_alert(self, alerts: AlertsByKey, peer: RaftServer, now: float) -> None:
         """Add an alert if this is the leader, and the peer neither responds nor rejects it."""
