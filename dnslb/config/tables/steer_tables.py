@@ -7,8 +7,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
+from dnslb.config.tables.steer_warnings import find_warnings
 from dnslb.errors import InvalidValue, Problem
-from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import MARKER_LABEL, plain_name, to_name
 from dnslb.model.steering import Clients, Pool, SteeredName, parse_clients
 from dnslb.model.typo_hints import typo_hint
@@ -58,7 +59,10 @@ def read_steer_tables(
             steered = SteeredName(name, (), fault=str(problem))
             if not isolates_errors:
                 problems.add(problem)
-        for warning in _find_warnings(steered, lbs_by_name):
+        else:
+            warnings = tuple(find_warnings(steered, lbs_by_name, get_providers(name).values()))
+            steered = steered._replace(warnings=warnings)
+        for warning in steered.warnings:
             problems.warn_once(origin.where(key), warning)
         steered_by_name[name] = steered
     return tuple(steered_by_name.values())
@@ -140,7 +144,7 @@ def _check_policy(steered: SteeredName, lbs_by_name: Mapping[str, LoadBalancer])
         if not steered.used_pools:
             raise InvalidValue("all weights are 0; at least one pool needs a higher weight")
         return
-    counts = Counter(clients for pool in steered.pools for clients in pool.clients or ())
+    counts = Counter(steered.all_clients)
     if len(counts) > CLIENTS_MAX:
         raise InvalidValue(f"the pools have more than {CLIENTS_MAX} items in clients altogether")
     for clients, count in counts.items():
@@ -169,31 +173,3 @@ def _check_providers(steered: SteeredName, get_providers: ProviderTypes) -> None
         pool_providers = get_providers(pool)
         if providers.keys() - pool_providers.keys() or (pool_providers and not providers):
             raise InvalidValue(f"{steered.name} and its pool {pool} must be at the same provider")
-
-
-def _find_warnings(steered: SteeredName, lbs_by_name: Mapping[str, LoadBalancer]) -> Iterator[str]:
-    if steered.pools and steered.name in lbs_by_name:
-        yield f"{steered.name} is not steered or watched while it also has an [lb] table"
-    lbs = [lb for pool in steered.used_pools if not (lb := lbs_by_name[pool.name]).fault]
-    if len(steered.pools) < 2:
-        return  # A sole pool has all servers, like any other load balancer.
-    for lb in lbs:
-        priorities = {endpoint.priority for endpoint in lb.configured_endpoints}
-        if len(priorities) < 2 and lb.policy.when_all_down != "fallback":
-            yield (
-                f"the pool {lb.name} has no standby, and keeps its clients even if all its servers "
-                "are down; add another pool's servers with priority = 1"
-            )
-        if lb.min_published_count > 1 or (lb.sources and lb.policy.min_share):
-            yield (
-                f"the pool {lb.name} has min-published = {lb.policy.min_published_text}, so it can "
-                "keep a failed address in DNS although other pools are healthy"
-            )
-    static_lbs = [lb for lb in lbs if not (lb.sources or lb.policy.is_cname)]
-    for rtype, family in (("A", "IPv4"), ("AAAA", "IPv6")):
-        lacking = [lb for lb in static_lbs if rtype not in map(rtype_of, lb.preferred_addresses)]
-        if 0 < len(lacking) < len(static_lbs):
-            yield (
-                f"the pool {lacking[0].name} has no {family} address, but another pool has, so "
-                "clients are not split as configured; give all pools the same address families"
-            )

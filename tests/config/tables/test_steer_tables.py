@@ -104,6 +104,54 @@ def test_risky_pool_gets_a_warning(loader: ConfigLoader, pools: str, warning: st
     assert sum(warning in text for text in loader.warnings(pools + steer())) == 1
 
 
+def test_standby_needs_the_families_of_the_other_pools(loader: ConfigLoader) -> None:
+    pools = POOLS.replace('["tcp', '["tcp://[2001:db8::1]:80", "tcp')
+    warnings = loader.load(pools + steer()).steered_names[0].warnings
+    assert "b.example.org has no IPv6 address at priority 1" in warnings[0]
+    pools = pools.replace("}]", '}, { monitor = "tcp://[2001:db8::2]:80", priority = 1 }]')
+    assert loader.load(pools + steer()).steered_names[0].warnings == ()
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        'endpoints = ["192.0.2.1", "2001:db8::1"]',
+        'record = "CNAME"\nendpoints = ["https://a.example.net:8443"]',
+    ],
+)
+def test_pool_that_checks_its_own_name_needs_a_host_header(
+    loader: ConfigLoader, settings: str
+) -> None:
+    text = f'{HEADER}pools = ["a.example.org"]\n[lb."a.example.org"]\n{settings}\n'
+    line = 'host-header = "www.example.org"'
+    assert sum(f'add {line} to [lb."a.example.org"]' in w for w in loader.warnings(text)) == 1
+    assert loader.load(text + line).steered_names[0].warnings == ()
+
+
+@pytest.mark.parametrize(
+    ("provider", "items", "warning"),
+    [
+        (POWERDNS, ["country:EN", "country:DE", "country:XK"], "unknown country code EN in"),
+        (POWERDNS, ["country:EH"], ""),
+        (POWERDNS, [f"2001:db8:{i}::/48" for i in range(499)], ""),
+        (POWERDNS, [f"200{i}::/{n}" for i in range(4) for n in range(16, 129)], "exec-limit"),
+        ('provider = "route53"', ["country:EH"], "no geolocation record for EH"),
+        (
+            'provider = "route53"',
+            [f"country:{a}{b}" for a in "ABCDEFGHIJ" for b in "ABCDEFGHIJ"],
+            "101 items in clients, but Route 53 allows 100",
+        ),
+    ],
+)
+def test_clients_that_the_provider_cannot_serve_get_a_warning(
+    loader: ConfigLoader, provider: str, items: list[str], warning: str
+) -> None:
+    table = steer(DEFAULT, f"clients = {items}")
+    (steered,) = loader.load(f'owner-id = "tests"\n{provider}\n{POOLS}{table}').steered_names
+    assert warning in "".join(steered.warnings)
+    assert bool(steered.warnings) == bool(warning)
+
+
 def test_invalid_table_does_not_keep_the_pools_from_starting(loader: ConfigLoader) -> None:
     loader.file.write_text(POOLS + steer("weight = -1"))
     config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
