@@ -90,12 +90,19 @@ async def _show(target: Target, action: str, bundle: ProviderBundle, clock: Cloc
     print(f"{target.label}: {'the records differ' if plan.has_changes else 'up to date'}")
     for line in plan.describe():
         print(f"  {line if line.isprintable() else ascii(line)}")
+    if action != "undo":
+        for warning in target.steered.warnings:
+            print(f"  warning: {warning}")
     if plan.has_changes:
         await _check_preconditions(target, action, plan)
+    elif plan.after.blocker:
+        print(f"  warning: {plan.after.blocker}")
     return plan
 
 
 async def _check_preconditions(target: Target, action: str, plan: SteeringPlan) -> None:
+    if plan.after.blocker:
+        raise DnslbError(plan.after.blocker)
     if action == "apply":
         await check_apply(target, plan)
     elif action == "undo":

@@ -13,7 +13,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.grouping import group_by
-from dnslb.model.names import plain_name, qualify_name
+from dnslb.model.names import is_ip_address, plain_name, qualify_name
 from dnslb.model.steering import SteeredName
 from dnslb.providers.common.steering import (
     BuiltRecords,
@@ -94,7 +94,19 @@ class SteeringPlan:
             added = self.reachable_values(self.after.records) - self.reachable_values(self.before)
             added &= frozenset().union(*published.values())
             yield f"addresses that clients would newly get: {', '.join(sorted(added)) or 'none'}"
+            yield from self._describe_losses()
         yield from (f"note: {note}" for note in self.after.notes)
+        yield from (f"warning: {warning}" for warning in self.after.warnings)
+
+    def _describe_losses(self) -> Iterator[str]:
+        """Yield what the current records do that the planned ones will not."""
+        lost_values = self.reachable_values(self.before) - self.reachable_values(self.after.records)
+        if addresses := sorted(filter(is_ip_address, lost_values)):
+            yield f"addresses that clients would no longer get: {', '.join(addresses)}"
+        features = {feature for record in self.before for feature in record.features}
+        features -= {feature for record in self.after.records for feature in record.features}
+        if features:
+            yield f"the name would no longer use: {', '.join(sorted(features))}"
 
 
 def open_zone(bundle: ProviderBundle, zone: str) -> SteeringZone:

@@ -25,11 +25,6 @@ from dnslb.verify.steered_answers import check_server
 
 _SIGNAL_VALUES = ("192.0.2.0",)
 _POLL_INTERVAL_S = 0.5
-_ADVICE = {
-    "wrong": "every name server of the zone must be PowerDNS with enable-lua-records=yes, and 4.9 "
-    "or later for a name that has other records",
-    "unknown": "fix that server, or leave it out with --verify-servers",
-}
 _SERVERS_ADVICE = "list the name servers with --verify-servers"
 
 
@@ -61,10 +56,24 @@ async def try_record(target: Target, plan: SteeringPlan, bundle: ProviderBundle)
         print(f"  not tried: {reason}")
     for server, finding in zip(found.servers, findings, strict=True):
         if finding is not None and finding.outcome != "explained":
-            raise DnslbError(f"in the trial, {finding.problem}; {_ADVICE[finding.outcome]}")
+            raise DnslbError(f"in the trial, {finding.problem}; {_advice(finding, plan)}")
         print(f"  {server}: {'correct' if finding else 'not tried, no route from this machine'}")
     if not any(findings):
         raise DnslbError(f"no name server can be reached from this machine; {_SERVERS_ADVICE}")
+
+
+def _advice(finding: ServerFinding, plan: SteeringPlan) -> str:
+    if finding.outcome == "unknown":
+        return (
+            "fix that server (from PowerDNS 5.1, a secondary needs enable-lua-record-updates=yes), "
+            "or leave it out with --verify-servers if clients do not use it"
+        )
+    if plan.after.warnings:
+        return "; also, ".join(plan.after.warnings)
+    return (
+        "every name server of the zone must be PowerDNS with enable-lua-records=shared, and 4.9 or "
+        "later for a name that has other records"
+    )
 
 
 async def _try_at(

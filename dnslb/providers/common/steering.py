@@ -1,4 +1,4 @@
-"""The interface through which ``dnslb steer`` reads and replaces the records of a steered name."""
+"""The interface through which the records of a steered name are read, compared and replaced."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ from dnslb.model.steering import SteeredName
 UNDO_ADVICE = "if dnslb steer wrote it, restore the [steer] table and run dnslb steer undo"
 """For a load balancer whose name still has a steering record. Deleting that would leave a gap."""
 
+PublishedRtypes = Mapping[str, Collection[str]]
+"""The record types that each used pool publishes."""
+
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
@@ -23,6 +26,11 @@ class NameRecord:
     """The addresses that it has, and the names that it refers to, with their final dots."""
     raw: object = field(compare=False)
     """The provider's own form of it."""
+    ttl: int = field(default=0, compare=False)
+    """0 for a Route 53 alias, which has its target's TTL."""
+    returns_cname: bool = field(default=False, compare=False)
+    features: tuple[str, ...] = field(default=(), compare=False)
+    """What it does beyond returning fixed addresses, such as "weighted routing"."""
 
 
 class NameContents(NamedTuple):
@@ -51,6 +59,10 @@ class BuiltRecords(NamedTuple):
     records: Sequence[NameRecord]
     notes: Sequence[str] = ()
     """What the operator should know about them."""
+    warnings: Sequence[str] = ()
+    """The known reasons why a name server may not serve them, each with its remedy."""
+    blocker: str = ""
+    """Why the provider would refuse to write them, and the remedy; "" if nothing is known."""
 
 
 class SteeringZone(Protocol):
@@ -64,6 +76,14 @@ class SteeringZone(Protocol):
 
     async def build_steering(self, request: SteeringRequest) -> BuiltRecords:
         """Build the records that steer a name, and refuse if they cannot work here."""
+
+    async def is_applied(
+        self, steered: SteeredName, current: NameContents, rtypes_by_pool: PublishedRtypes
+    ) -> bool:
+        """Return whether ``current`` has the table's pools, weights and clients, and nothing else.
+
+        It must cover each record type that the pools publish. Its TTL does not matter.
+        """
 
     def build_plain(self, rrset: RRset) -> Sequence[NameRecord]:
         """Build ordinary records."""

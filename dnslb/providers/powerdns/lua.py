@@ -16,6 +16,12 @@ from dnslb.model.steering import Clients, SteeredName
 _STRING_BYTES_MAX = 255
 _FUNCTION_BY_KIND = {"network": "netmask", "country": "country", "continent": "continent"}
 """The test for each kind of clients, the most specific first."""
+_FEATURE_BY_FUNCTION = {
+    "pickwrandom": "weighted routing",
+    **dict.fromkeys(_FUNCTION_BY_KIND.values(), "routing by location"),
+    **dict.fromkeys(("ifportup", "ifurlup", "ifurlextup"), "PowerDNS's own health checks"),
+}
+_WORDS_WITHOUT_FEATURE = ("dblookup", "ipairs", "if", "elseif", "and", "or", "not", "return")
 
 
 def cname_content(steered: SteeredName) -> str:
@@ -42,6 +48,15 @@ def quoted_strings(content: str) -> list[str]:
     return re.findall("'([^']*)'", content.replace('" "', ""))
 
 
+def features(content: str) -> tuple[str, ...]:
+    """Describe what a Lua record does, judging by the functions that it calls."""
+    return tuple(
+        _FEATURE_BY_FUNCTION.get(function, f"the Lua function {function}")
+        for function in re.findall(r"\b(\w+) ?[({]", content.replace('" "', ""))
+        if function not in _WORDS_WITHOUT_FEATURE
+    )
+
+
 def _choice(steered: SteeredName) -> str:
     """Return the expression whose value is the name of a client's pool."""
     pools = steered.used_pools
@@ -62,8 +77,7 @@ def _choice(steered: SteeredName) -> str:
 
 
 def _rank(clients: Clients) -> tuple[int, int]:
-    prefix_length = int(clients.value.partition("/")[2] or 0)
-    return list(_FUNCTION_BY_KIND).index(clients.kind), -prefix_length
+    return list(_FUNCTION_BY_KIND).index(clients.kind), -clients.prefix_length
 
 
 def _table(items: Iterable[str]) -> str:

@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import inf
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.grouping import group_by
 from dnslb.model.names import is_ip_address
 from dnslb.model.steering import SteeredName
 from dnslb.providers.common.generic_provider import ServiceSession
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
-from dnslb.providers.common.steering import BuiltRecords, NameContents, NameRecord, SteeringRequest
+from dnslb.providers.common.steering import (
+    BuiltRecords,
+    NameContents,
+    NameRecord,
+    PublishedRtypes,
+    SteeringRequest,
+)
 from dnslb.providers.powerdns import lua
-from dnslb.providers.powerdns.api import PowerDnsApi
+from dnslb.providers.powerdns.api import ApiZone, PowerDnsApi
+from dnslb.providers.powerdns.lua_settings import check_lua_settings
 
 _REPLACED_RTYPES = frozenset((*MANAGED_RTYPES, "ALIAS", "LUA"))
 
@@ -49,7 +55,10 @@ class PowerDnsSteering:
 
     async def build_steering(self, request: SteeringRequest) -> BuiltRecords:
         steered = request.steered
-        notes = await self._check_settings(steered)
+        api_zone = (await self._service.read(self._zone, ())).service_data
+        assert isinstance(api_zone, ApiZone)
+        findings = await check_lua_settings(self._api, api_zone, steered)
+        notes = list(findings.notes)
         if other_rtypes := request.current.other_rtypes:
             contents = [lua.address_content(steered, rtype) for rtype in sorted(request.rtypes)]
             notes.append(
@@ -59,24 +68,24 @@ class PowerDnsSteering:
         else:
             contents = [lua.cname_content(steered)]
         records = (ServiceRecord(steered.name, "LUA", request.ttl, text) for text in contents)
-        return BuiltRecords([_to_name_record(record) for record in records], notes)
+        return BuiltRecords(
+            [_to_name_record(record) for record in records],
+            notes=notes,
+            warnings=findings.warnings,
+            blocker=findings.blocker,
+        )
 
-    async def _check_settings(self, steered: SteeredName) -> list[str]:
-        """Check the settings whose absence no trial reveals, and return notes about them."""
-        if steered.client_kinds <= {"default"}:
-            return []
-        settings = await self._api.settings.get(inf)
-        if not settings:
-            return ["the API key cannot read PowerDNS's settings, so check GeoIP and ECS yourself"]
-        has_geoip = any(value for key, value in settings.items() if key.endswith("-database-files"))
-        if steered.client_kinds & {"country", "continent"} and not has_geoip:
-            raise ProviderRefusal(
-                "PowerDNS has no GeoIP database, so all clients would get the default pool; set "
-                "launch+=geoip and geoip-database-files in pdns.conf"
-            )
-        if settings.get("edns-subnet-processing") in ("no", "off"):
-            return ["PowerDNS locates resolvers, not clients, without edns-subnet-processing=yes"]
-        return []
+    async def is_applied(
+        self, steered: SteeredName, current: NameContents, rtypes_by_pool: PublishedRtypes
+    ) -> bool:
+        rrsets = _group_by_rrset(current.records).values()
+        contents = {record.value for rrset in rrsets for record in rrset}
+        if contents == {lua.cname_content(steered)}:
+            return True
+        published_rtypes = {rtype for rtypes in rtypes_by_pool.values() for rtype in rtypes}
+        required = {lua.address_content(steered, rtype) for rtype in published_rtypes}
+        allowed = {lua.address_content(steered, rtype) for rtype in ADDRESS_RTYPES}
+        return bool(contents) and required <= contents <= allowed
 
     def build_plain(self, rrset: RRset) -> Sequence[NameRecord]:
         return [_to_name_record(ServiceRecord(*rrset.key, rrset.ttl, v)) for v in rrset.values]
@@ -97,7 +106,21 @@ def _to_name_record(record: ServiceRecord) -> NameRecord:
     texts = lua.quoted_strings(record.value) if record.rtype == "LUA" else [record.value]
     values = (text if is_ip_address(text) else f"{text.lower().rstrip('.')}." for text in texts)
     line = f"{record.name}. {record.ttl} IN {record.rtype} {record.value}"
-    return NameRecord(line, tuple(values), record)
+    answer_rtype = record.rtype
+    features: tuple[str, ...] = ()
+    if record.rtype == "LUA":
+        answer_rtype = record.value.partition(" ")[0]
+        features = lua.features(record.value)
+    elif record.rtype in ("ALIAS", CNAME):
+        features = (f"the {record.rtype} to {record.value.removesuffix('.')}",)
+    return NameRecord(
+        line,
+        tuple(values),
+        record,
+        ttl=record.ttl,
+        returns_cname=answer_rtype == CNAME,
+        features=features,
+    )
 
 
 def _group_by_rrset(records: Sequence[NameRecord]) -> dict[RRsetKey, list[ServiceRecord]]:

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.steering import UNDO_ADVICE
 
-_ROUTING_FEATURES = {
+ROUTING_FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",
     "Weight": "weighted routing",
     "MultiValueAnswer": "multivalue answer routing",
@@ -28,7 +28,7 @@ def routing_blocker(name: str, rtype: str, fields: Collection[str]) -> Blocker |
     """
     if not fields or rtype not in ("A", "AAAA", "CNAME"):
         return None
-    features = (feature for field, feature in _ROUTING_FEATURES.items() if field in fields)
+    features = (feature for field, feature in ROUTING_FEATURES.items() if field in fields)
     fix = "replace its record sets with a simple one, or remove the name from dnslb"
     if "AliasTarget" in fields and "SetIdentifier" in fields:
         fix = f"{UNDO_ADVICE}; otherwise {fix}"

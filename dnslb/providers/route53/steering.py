@@ -7,11 +7,18 @@ import shlex
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.records import RRset
-from dnslb.model.steering import Pool
-from dnslb.providers.common.steering import BuiltRecords, NameContents, NameRecord, SteeringRequest
+from dnslb.model.steering import Pool, SteeredName
+from dnslb.providers.common.steering import (
+    BuiltRecords,
+    NameContents,
+    NameRecord,
+    PublishedRtypes,
+    SteeringRequest,
+)
 from dnslb.providers.route53.codec import RecordSet, escape_name
+from dnslb.providers.route53.routing import ROUTING_FEATURES
 from dnslb.providers.route53.zones import HostedZoneReader
 
 _IDENTIFIER_LENGTH_MAX = 128
@@ -64,6 +71,22 @@ class Route53Steering:
                 records += aliases
         return BuiltRecords(records, notes)
 
+    async def is_applied(
+        self, steered: SteeredName, current: NameContents, rtypes_by_pool: PublishedRtypes
+    ) -> bool:
+        zone_id = (await self._reader.resolve_zone(self._zone)).id
+        records = set(current.records)
+        for pool in steered.used_pools:
+            present_rtypes = set()
+            for rtype in MANAGED_RTYPES:
+                aliases = set(_build_aliases(steered.name, rtype, pool, zone_id))
+                if aliases <= records:
+                    present_rtypes.add(rtype)
+                    records -= aliases
+            if not (present_rtypes and present_rtypes.issuperset(rtypes_by_pool[pool.name])):
+                return False
+        return not records
+
     def build_plain(self, rrset: RRset) -> Sequence[NameRecord]:
         return [_to_name_record(RecordSet(*rrset.key, rrset.ttl, rrset.values))]
 
@@ -98,4 +121,26 @@ def _to_name_record(rrset: RecordSet) -> NameRecord:
     fields = [f"{path.rpartition('/')[2]}={shlex.quote(text)}" for path, text in rrset.leaves]
     fields = fields or [f"TTL={rrset.ttl}", *(f"Value={value}" for value in rrset.values)]
     values = (f"{rrset.alias_target}.",) if rrset.alias_target else rrset.values
-    return NameRecord(" ".join((f"{rrset.name}.", rrset.rtype, *sorted(fields))), values, rrset)
+    return NameRecord(
+        " ".join((f"{rrset.name}.", rrset.rtype, *sorted(fields))),
+        values,
+        rrset,
+        ttl=rrset.ttl,
+        returns_cname=rrset.rtype == CNAME,
+        features=tuple(_features(rrset)),
+    )
+
+
+def _features(rrset: RecordSet) -> Iterator[str]:
+    if rrset.alias_target:
+        yield f"the alias to {rrset.alias_target}"
+    elif rrset.rtype == CNAME:
+        yield from (f"the CNAME to {value.removesuffix('.')}" for value in rrset.values)
+    for path, text in rrset.leaves:
+        field = path.partition("/")[0]
+        if field == "HealthCheckId":
+            yield f"the Route 53 health check {text}"
+        elif (path, text) == ("AliasTarget/EvaluateTargetHealth", "true"):
+            yield "Route 53's evaluation of the target's health"
+        elif field in ROUTING_FEATURES and field != "AliasTarget":
+            yield ROUTING_FEATURES[field]

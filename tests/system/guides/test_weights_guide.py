@@ -53,7 +53,7 @@ from tests.system.servers.named import (
     key_statement,
     start_named,
 )
-from tests.system.servers.pdns import Pdns, make_api_rrset, start_pdns, start_pdns_49
+from tests.system.servers.pdns import Pdns, make_api_rrset, start_pdns_version
 from tests.system.servers.unbound import running_ecs_unbound
 
 pytestmark = pytest.mark.slow
@@ -67,21 +67,28 @@ PLAIN_LB = f'''[lb."{WWW}"]
 endpoints = ["http://{FRA_IP}/healthz", "http://{NEW_IP}/healthz"]
 '''
 StartPdns = Callable[..., Pdns]
-each_version = pytest.mark.parametrize("version", ["4.9", "4.7"])
+each_version = pytest.mark.parametrize("version", ["5.1", "4.9", "4.7"])
 each_record_form = pytest.mark.parametrize(
     ("version", "name"),
-    [("4.9", ZONE), ("4.7", WWW), pytest.param("4.9", WWW, marks=pytest.mark.long)],
+    [
+        ("4.9", ZONE),
+        ("4.7", WWW),
+        pytest.param("4.9", WWW, marks=pytest.mark.long),
+        pytest.param("5.1", ZONE, marks=pytest.mark.long),
+        pytest.param("5.1", WWW, marks=pytest.mark.long),
+    ],
 )
 
 
 @pytest.fixture
 def start_powerdns(tmp_path: Path) -> Iterator[StartPdns]:
-    """Start PowerDNS with the guide's settings and an empty zone. "4.7" is the system's own."""
+    """Start PowerDNS with the guide's settings and an empty zone."""
     servers: list[Pdns] = []
 
     def start(version: str, *settings: str) -> Pdns:
-        start_server = start_pdns_49 if version == "4.9" else start_pdns
-        server = start_server(tmp_path / f"pdns{len(servers)}", LUA_SETTINGS, *settings)
+        server = start_pdns_version(
+            version, tmp_path / f"pdns{len(servers)}", LUA_SETTINGS, *settings
+        )
         servers.append(server)
         server.add_zone(ZONE)
         return server
@@ -234,7 +241,8 @@ def test_apply_refuses_what_would_harm_clients(
     assert f"{NEW_IP} is drained for {WWW}" in refusal()
     assert harness.ctl("drain", NEW_IP, "--reason", "test").returncode == 0
     harness.wait_published("new.pool", FRA_IP)
-    assert "enable-lua-records=yes" in refusal()
+    assert "warning: PowerDNS does not run Lua records" in harness.steer("plan")
+    assert "enable-lua-records=shared" in refusal().splitlines()[-1]
     assert "verify-servers off" in refusal("--verify-servers=off")
     assert "does not respond" in refusal(
         f"--verify-servers={HOST}:{free_port()}", "--verify-timeout=1"
@@ -331,6 +339,46 @@ def test_bind_secondary_fails_the_trial_and_pages(
     harness.steer("apply", "--yes", f"--verify-servers={HOST}:{primary.port}")
     harness.reload()
     harness.wait(lambda: f"{problem} {WWW}" in read_pages())
+
+
+@pytest.mark.long
+def test_plan_names_the_setting_that_powerdns_51_needs(
+    harness: SteeringHarness, start_powerdns: StartPdns
+) -> None:
+    server = start_powerdns("5.1", "enable-lua-record-updates=no")
+    harness.start_with(powerdns_toml(server), POOLS, PLAIN_LB)
+    harness.write(POOLS, PLAIN_LB, CANARY)
+    records = server.records(ZONE)
+    assert "set enable-lua-record-updates=yes" in harness.steer("plan", exit_code=1)
+    assert server.records(ZONE) == records
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("updates", "is_signed", "error"),
+    [
+        ("yes", False, ""),
+        ("no", False, "a secondary needs enable-lua-record-updates=yes"),
+        ("yes", True, "transfers a signed zone runs no Lua"),
+    ],
+)
+def test_powerdns_51_secondary_serves_the_record_or_the_trial_names_the_cause(
+    harness: SteeringHarness, start_powerdns: StartPdns, updates: str, is_signed: bool, error: str
+) -> None:
+    secondary = start_powerdns("5.1", "secondary=yes", f"enable-lua-record-updates={updates}")
+    primary = start_powerdns("4.9", f"also-notify={HOST}:{secondary.port}")
+    primary.call_api("PUT", f"/{ZONE}.", {"kind": "Master", "dnssec": is_signed})
+    secondary.call_api("PUT", f"/{ZONE}.", {"kind": "Slave", "masters": [f"{HOST}:{primary.port}"]})
+    harness.start_with(powerdns_toml(primary, secondary.port), POOLS)
+    harness.write(POOLS, CANARY)
+    assert ("warning: the zone is signed" in harness.steer("plan")) == is_signed
+    if error:
+        flags = ["--verify-timeout=5"] if updates == "no" else []
+        assert error in harness.steer("apply", "--yes", *flags, exit_code=1).splitlines()[-1]
+        return
+    harness.steer("apply", "--yes")
+    harness.endpoints[0].down()
+    harness.wait(lambda: resolve(secondary.port) == IAD_IP)
 
 
 def test_nearest_server_is_watched_and_a_drain_waits_for_its_ttl(

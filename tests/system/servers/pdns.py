@@ -27,6 +27,7 @@ from tests.system.ports import HOST, free_port
 
 SCHEMA_PATH = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
 API_KEY = "the-key-of-the-api"
+_DIRECTORY_BY_VERSION = {"4.9": "powerdns", "5.1": "powerdns-5.1"}
 RRset = dict[str, Any]
 
 
@@ -168,18 +169,26 @@ def start_pdns(directory: Path, *settings: str) -> Pdns:
     return Pdns(directory, program, *settings)
 
 
-def start_pdns_49(directory: Path, *settings: str) -> Pdns:
-    """Start the PowerDNS 4.9 that tests/unpack-powerdns put in this environment, or skip."""
-    program, root = Path(sys.prefix, "bin/pdns_server-4.9"), Path(sys.prefix, "powerdns")
+def start_pdns_version(version: str, directory: Path, *settings: str) -> Pdns:
+    """Start a version that tests/unpack-powerdns provides, or skip. "4.7" is the system's own."""
+    if version == "4.7":
+        return start_pdns(directory, *settings)
+    program = Path(sys.prefix, f"bin/pdns_server-{version}")
+    root = Path(sys.prefix, _DIRECTORY_BY_VERSION[version])
     if not program.exists():
-        pytest.skip(f"PowerDNS 4.9 not found: run tests/unpack-powerdns {sys.prefix}")
+        command = f"tests/unpack-powerdns {sys.prefix} {version}"
+        pytest.skip(f"PowerDNS {version} not found: run {command}")
     module_setting, schema = f"module-dir={root}/modules", root / SCHEMA_PATH.relative_to("/")
     return Pdns(directory, str(program), module_setting, *settings, schema=schema)
 
 
-@pytest.fixture(scope="module")
-def pdns_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
-    server = start_pdns(tmp_path_factory.mktemp("pdns"))
+@pytest.fixture(scope="module", params=["4.7", pytest.param("5.1", marks=pytest.mark.long)])
+def pdns_server(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Pdns]:
+    # Some tests add Lua records, which dnslb must leave alone.
+    settings = ["enable-lua-record-updates=yes"] if request.param == "5.1" else []
+    server = start_pdns_version(request.param, tmp_path_factory.mktemp("pdns"), *settings)
     yield server
     server.stop()
 
