@@ -92,6 +92,12 @@ class Network:
         _run_ip(self.hosts[host], f"address add {address}/32 dev lo")
         _run_ip(self._router, f"route add {address}/32 via {self.hosts[host].address}")
 
+    def add_isolated_host(self, *addresses: str) -> NetNamespace:
+        """Return a namespace without any route, whose loopback interface has these addresses."""
+        netns = NetNamespace(pid=self._start_netns_holder())
+        _run_ip(netns, *(f"address add {address} dev lo" for address in addresses))
+        return netns
+
     def _start_netns_holder(self) -> int:
         """A process that keeps a namespace until we are gone; its id."""
         holder = subprocess.Popen(
@@ -167,7 +173,7 @@ def _set_namespace(namespace: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-def _require_namespaces() -> None:
+def require_namespaces() -> None:
     for program in _REQUIRED_PROGRAMS:
         require_program(program)
     # A container may allow namespaces, and yet mount /proc/sys read-only.
@@ -191,7 +197,7 @@ MakeNetwork = Callable[..., Network]
 @pytest.fixture
 def make_network() -> Iterator[MakeNetwork]:
     """Makes networks of the hosts named, and ends them all with the test."""
-    _require_namespaces()
+    require_namespaces()
     networks: list[Network] = []
 
     def make_network(*hosts: str) -> Network:

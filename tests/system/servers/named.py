@@ -43,7 +43,7 @@ CNAME_UPDATE_POLICY = UPDATE_POLICY.replace("A AAAA", "A AAAA CNAME")
 
 @dataclass(frozen=True, slots=True)
 class NamedZone:
-    """A zone whose ``records`` follow the default header.
+    """A zone whose ``records`` follow its ``header``.
 
     ``options`` replace the default update policy; ``%(zone)s`` in them is the zone's name.
     """
@@ -52,6 +52,7 @@ class NamedZone:
     records: str = ""
     options: str = UPDATE_POLICY
     kind: str = "primary"
+    header: str = ZONE_HEADER
 
 
 class Named:
@@ -65,15 +66,17 @@ class Named:
         options: str = "",
         zone_defaults: str = 'allow-transfer { key "dnslb-key."; key "admin-key."; };',
         place: NetNamespace = HOST_NETNS,
+        port: int | None = None,
     ) -> None:
         self.directory = directory
-        self.port, self._control_port = free_port(), free_port()
+        self.port = port or free_port()
+        self._control_port = free_port()
         self.netns = place
         self.address = (place.address, self.port)
         directory.mkdir(parents=True, exist_ok=True)
         self._log = directory / "log"
         for zone in zones:
-            self._zone_file(zone).write_text(ZONE_HEADER + zone.records)
+            self._zone_file(zone).write_text(zone.header + zone.records)
         options = (
             f'directory "{directory}"; pid-file "{directory}/pid"; recursion no; notify no;'
             " empty-zones-enable no;"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.patience import poll_attempts
 from tests.programs import require_program
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import HOST, free_port
 
 
@@ -40,8 +41,22 @@ def running_ecs_unbound(directory: Path, zone: str, server_port: int) -> Iterato
 
 
 @contextlib.contextmanager
+def running_caching_unbound(directory: Path, zone: str, server: NetNamespace) -> Iterator[None]:
+    """Run Unbound on port 53 of the ``server``'s namespace. It follows the zone's delegations."""
+    settings = ['module-config: "iterator"']
+    with _running_unbound(directory, zone, 53, settings, no_cache="no", server=server):
+        yield
+
+
+@contextlib.contextmanager
 def _running_unbound(
-    directory: Path, zone: str, server_port: int, settings: Iterable[str], *, no_cache: str
+    directory: Path,
+    zone: str,
+    server_port: int,
+    settings: Iterable[str],
+    *,
+    no_cache: str,
+    server: NetNamespace = HOST_NETNS,
 ) -> Iterator[None]:
     """Run Unbound, which refuses names outside ``zone``.
 
@@ -49,7 +64,7 @@ def _running_unbound(
     """
     setting_lines = "\n".join(f"    {setting}" for setting in settings)
     stub_zones = "".join(
-        f'stub-zone:\n    name: "{name}"\n    stub-addr: {HOST}@{server_port}\n'
+        f'stub-zone:\n    name: "{name}"\n    stub-addr: {server.address}@{server_port}\n'
         f"    stub-no-cache: {no_cache}\n"
         for name in (f"{zone}.", ".")
     )
@@ -71,7 +86,7 @@ server:
 {setting_lines}
 {stub_zones}""")
     with log_file.open("wb") as log:
-        command = [require_program("unbound"), "-d", "-c", str(config)]
+        command = [*server.command, require_program("unbound"), "-d", "-c", str(config)]
         process = subprocess.Popen(command, stdout=log, stderr=log)
     try:
         for has_time_left in poll_attempts():

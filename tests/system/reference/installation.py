@@ -1,0 +1,249 @@
+"""An installation like a real one, in a network namespace of its own, without any route.
+
+It has three web servers, names with bare addresses, name servers, a resolver, two receivers, and
+one instance of dnslb or a Raft cluster. All timings are dnslb's defaults, except the TTL and Raft's
+profile.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import tomli_w
+import trustme
+
+from dnslbctl.client import Client, Failed
+from tests.patience import WAIT_TIMEOUT_S
+from tests.programs import require_program
+from tests.system.daemons import run_dnslbctl
+from tests.system.faults.network import Network, require_namespaces
+from tests.system.harness import DAEMON_COMMAND
+from tests.system.ports import HOST
+from tests.system.raft.harness import MemberHost
+from tests.system.reference.name_servers import NAME_SERVER_ADDRESSES, PRIMARY, ZONE, NameServers
+from tests.system.reference.web_server import SERVER_NUMBERS, WebServer, addresses_of_server
+from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
+from tests.system.waiting import wait_for
+
+
+class Receiver:
+    """A notification command that appends each message to a file, as a line of JSON."""
+
+    def __init__(self, directory: Path, name: str) -> None:
+        self.file = directory / f"{name}.jsonl"
+        self.file.touch()
+        self.command = directory / f"receive-{name}"
+        self.command.write_text(f'#!/bin/sh\nprintf "%s\\n" "$(cat)" >>{self.file}\n')
+        self.command.chmod(0o700)
+
+    @property
+    def messages(self) -> list[dict[str, Any]]:
+        *complete_lines, _ = self.file.read_text().split("\n")
+        return [json.loads(line) for line in complete_lines]
+
+    @property
+    def open_incidents(self) -> list[dict[str, Any]]:
+        """The latest message of each incident that has not resolved."""
+        latest_by_id = {message["id"]: message for message in self.messages}
+        return [message for message in latest_by_id.values() if message["state"] == "firing"]
+
+
+class ReferenceInstallation:
+    """Runs everything but dnslb until ``stack`` is closed; `start` adds dnslb.
+
+    Of the ``name_count`` names, ``standby_count`` have the first server as their primary and the
+    second as their standby. The others use all three servers.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        stack: ExitStack,
+        *,
+        name_count: int = 10,
+        standby_count: int = 3,
+        member_count: int = 1,
+        ttl_s: int = 10,
+        has_ipv6: bool = True,
+        daemon_command: Sequence[str] = DAEMON_COMMAND,
+    ) -> None:
+        self.directory = directory
+        self.ttl_s = ttl_s
+        self.daemon_command = daemon_command
+        self._has_ipv6 = has_ipv6
+        self.standby_names = [f"app{i + 1}.{ZONE}" for i in range(standby_count)]
+        self.shared_names = [f"shop{i + 1}.{ZONE}" for i in range(name_count - standby_count)]
+        self.names = self.standby_names + self.shared_names
+
+        network = stack.enter_context(closing(Network()))
+        web_addresses = [a for number in SERVER_NUMBERS for a in addresses_of_server(number)]
+        self.netns = network.add_isolated_host(*web_addresses, *NAME_SERVER_ADDRESSES)
+        self.ca_file = directory / "ca.pem"
+        certificate = _issue_certificate(self.ca_file)
+        self.servers = [WebServer(directory, n, self.netns, certificate) for n in SERVER_NUMBERS]
+        for server in self.servers:
+            stack.callback(server.stop)
+            server.start()
+        self.dns = NameServers(directory, self.netns, stack, records=self._records(), ttl_s=ttl_s)
+
+        self.inside = self._write_inside_script()
+        """A program that runs its arguments with the installation's network, resolver and CA."""
+        self.everything = Receiver(directory, "everything")
+        self.pager = Receiver(directory, "pages")
+        self.config = self._common_config()
+        """The settings that all members share. `start` and `write_configs` apply changes."""
+        self.members = [MemberHost(directory, f"m{i + 1}", self.netns) for i in range(member_count)]
+        for member in self.members:
+            stack.callback(self.stop_member, member, signal.SIGKILL)
+
+    def usual_addresses(self, name: str) -> list[str]:
+        """Return the addresses that a name has while all servers are healthy."""
+        if name in self.standby_names:
+            return self._addresses_of(self.servers[0])
+        return [address for server in self.servers for address in self._addresses_of(server)]
+
+    def _addresses_of(self, server: WebServer) -> list[str]:
+        return list(server.addresses) if self._has_ipv6 else [server.ipv4]
+
+    def _records(self) -> str:
+        return "".join(
+            f"{name}. {'AAAA' if ':' in address else 'A'} {address}\n"
+            for name in self.names
+            for address in self.usual_addresses(name)
+        )
+
+    def _write_inside_script(self) -> Path:
+        resolv_conf = self.directory / "resolv.conf"
+        resolv_conf.write_text(f"nameserver {HOST}\n")
+        script = self.directory / "inside"
+        script.write_text(
+            "#!/bin/sh\n"
+            f"export SSL_CERT_FILE={self.ca_file} CURL_CA_BUNDLE={self.ca_file}\n"
+            "export no_proxy='*' NO_PROXY='*'\n"
+            f"exec {' '.join(self.netns.command)} unshare --mount sh -c "
+            f"""'mount --bind {resolv_conf} /etc/resolv.conf && exec "$@"' sh "$@"\n"""
+        )
+        script.chmod(0o700)
+        return script
+
+    def _common_config(self) -> dict[str, Any]:
+        key_file = self.directory / "dnslb.key"
+        key_file.touch(mode=0o600)
+        key_file.write_text(key_statement(DNSLB_TSIG_KEY))
+        receivers = [
+            {"command": str(self.everything.command)},
+            {"command": str(self.pager.command), "severity": "critical"},
+        ]
+        return {
+            "provider": "bind",
+            "owner-id": "example",
+            "bind-server": PRIMARY,
+            "bind-key-file": str(key_file),
+            "ttl": self.ttl_s,
+            "notify": {"to": receivers, "failovers": True},
+            "lb": {name: self._lb_table(name) for name in self.names},
+        }
+
+    def _lb_table(self, name: str) -> dict[str, Any]:
+        endpoints: list[Any] = self.usual_addresses(name)
+        if name in self.standby_names:
+            standbys = self._addresses_of(self.servers[1])
+            endpoints += [{"address": address, "priority": 1} for address in standbys]
+        return {"endpoints": endpoints, "options-path": "/"}
+
+    def config_file(self, member: MemberHost) -> Path:
+        return self.directory / f"{member.name}.toml"
+
+    def write_configs(self) -> None:
+        state_dir = self.directory / "state"
+        state_dir.mkdir(mode=0o700, exist_ok=True)
+        for member in self.members:
+            config = {
+                "instance-identifier": member.name,
+                "control-socket": str(member.socket),
+                "port": member.metrics_port,
+            }
+            if len(self.members) == 1:
+                config |= {"election": "singleton", "state-dir": str(state_dir)}
+            else:
+                config |= {
+                    "election": "raft",
+                    "raft-profile": "wan",  # The default loses leaders on a busy test machine.
+                    "raft-dir": str(state_dir),
+                    "raft-address": member.address,
+                    "raft-first-members": [f"{peer.name}={peer.address}" for peer in self.members],
+                }
+            self.config_file(member).write_text(tomli_w.dumps(config | self.config))
+
+    def start(self) -> None:
+        """Write the configuration and start all members, without waiting for them."""
+        self.write_configs()
+        for member in self.members:
+            self.start_member(member)
+
+    def start_member(self, member: MemberHost) -> None:
+        """Start a member, or restart it if it runs."""
+        self.stop_member(member)
+        command = [self.inside, *self.daemon_command, "run", "--config", self.config_file(member)]
+        with member.log_file.open("ab") as log:
+            member.process = subprocess.Popen(
+                command, cwd=self.directory, stdin=subprocess.DEVNULL, stderr=log
+            )
+
+    def stop_member(self, member: MemberHost, signum: int = signal.SIGTERM) -> None:
+        if member.process is not None:
+            member.process.send_signal(signum)
+            member.process.wait(WAIT_TIMEOUT_S)
+            member.process = None
+
+    def ctl(self, *arguments: str, member: MemberHost | None = None) -> str:
+        """Run dnslbctl, by default at the first member, and return its output. It must succeed."""
+        result = run_dnslbctl((member or self.members[0]).socket, *arguments)
+        assert result.returncode == 0, result
+        return result.stdout
+
+    def status(self, member: MemberHost) -> dict[str, Any] | None:
+        """Return a member's status, or None if it does not respond."""
+        try:
+            return Client(str(member.socket), 30.0).get("/status").value
+        except Failed:
+            return None
+
+    def headline(self, member: MemberHost) -> str | None:
+        """Return the headline that `dnslbctl status` prints, or None if there is no response."""
+        output = run_dnslbctl(member.socket, "status").stdout
+        match = re.match(r"dnslb \S+ +\[(.+?)\]", output)
+        return match and match[1]
+
+    def wait(self, condition: Callable[[], object], timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        wait_for(lambda: self.members, lambda: bool(condition()), timeout_s)
+
+    def wait_until_healthy(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        self.wait(lambda: all(self.headline(m) == "HEALTHY" for m in self.members), timeout_s)
+
+
+def _issue_certificate(ca_file: Path) -> Path:
+    """Create a CA, and return a file beside it with the key and certificate for all names."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(ca_file)
+    path = ca_file.with_name("web.pem")
+    authority.issue_cert(f"*.{ZONE}").private_key_and_cert_chain_pem.write_to_path(path)
+    return path
+
+
+@contextmanager
+def reference_installation(directory: Path, **options: Any) -> Iterator[ReferenceInstallation]:
+    """Run a `ReferenceInstallation` with these options, or skip the test if that is impossible."""
+    require_namespaces()
+    for program in ("named", "nginx", "unbound", "mount"):
+        require_program(program)
+    directory.mkdir(exist_ok=True)
+    with ExitStack() as stack:
+        yield ReferenceInstallation(directory, stack, **options)

@@ -1,0 +1,69 @@
+"""A dual-stack nginx with HTTPS, which serves every name of the reference installation."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.doubles.nginx import running_nginx
+from tests.system.faults.network import NetNamespace
+
+SERVER_NUMBERS = (1, 2, 3)
+_PERCENTILES = range(10, 101, 10)
+
+
+def addresses_of_server(number: int) -> tuple[str, str]:
+    """Return a server's IPv4 and IPv6 address."""
+    return f"192.0.2.{number}", f"2001:db8::{number}"
+
+
+class WebServer:
+    """One server. ``certificate`` is a file with the key and the chain."""
+
+    def __init__(self, parent: Path, number: int, netns: NetNamespace, certificate: Path) -> None:
+        self.name = f"web{number}"
+        self.addresses = addresses_of_server(number)
+        self.ipv4, self.ipv6 = self.addresses
+        self.directory = parent / self.name
+        self._netns = netns
+        self._certificate = certificate
+        self._nginx = ExitStack()
+        self.directory.mkdir()
+
+    def start(self, *, has_ipv4: bool = True) -> None:
+        """Start nginx, or restart it if it runs."""
+        self.stop()
+        hosts = [f"[{self.ipv6}]"]
+        if has_ipv4:
+            hosts.append(self.ipv4)
+        percentiles = " ".join(f"10% {percentile};" for percentile in _PERCENTILES[:-1])
+        http_block = f"""
+            split_clients $request_id $percentile {{ {percentiles} * 100; }}
+            server {{
+                {" ".join(f"listen {host}:80;" for host in hosts)}
+                return 301 https://$host$request_uri;
+            }}
+            server {{
+                {" ".join(f"listen {host}:443 ssl;" for host in hosts)}
+                ssl_protocols TLSv1.2 TLSv1.3;
+                ssl_certificate {self._certificate};
+                ssl_certificate_key {self._certificate};
+                if (-f {self.directory}/fails-$percentile) {{ return 502; }}
+                return 200 "$host on {self.name} at $msec\\n";
+            }}"""
+        self._nginx.enter_context(running_nginx(self.directory, http_block, self._netns))
+
+    def stop(self) -> None:
+        """Kill nginx, as in a crash."""
+        self._nginx.close()
+
+    def fail_requests(self, percent: int) -> None:
+        """Respond to this share of the requests with 502, and keep the connections open."""
+        if percent not in (0, *_PERCENTILES):
+            raise ValueError(f"{percent} is not a multiple of 10 from 0 to 100")
+        for percentile in _PERCENTILES:
+            flag = self.directory / f"fails-{percentile}"
+            if percentile <= percent:
+                flag.touch()
+            else:
+                flag.unlink(missing_ok=True)
