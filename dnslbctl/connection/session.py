@@ -35,7 +35,7 @@ COMMAND_TIMEOUT_S = 30.0
 class CommandSession:
     """The context of one command: its arguments, its client for the daemon, and its output.
 
-    With `should_warn`, a world-readable private key causes a warning.
+    With `should_warn`, a world-readable private key or a skipped dead socket causes a warning.
     """
 
     def __init__(self, invocation: cli.Invocation, *, should_warn: bool = True) -> None:
@@ -62,8 +62,13 @@ class CommandSession:
         self._timeout_start_mono = time.monotonic()
 
     def new_session(self) -> CommandSession:
-        """Return a new session for the same command line, which locates the daemon again."""
-        return CommandSession(self.call, should_warn=False)
+        """Return a new session for the same command line, which locates the daemon again.
+
+        It stays within the installation that this session has found.
+        """
+        session = CommandSession(self.call, should_warn=False)
+        session._found_sockets = self._found_sockets
+        return session
 
     @property
     def terminal(self) -> Terminal:
@@ -116,9 +121,7 @@ class CommandSession:
 
     def retry_client(self) -> Client:
         """Return a new client for a command's retry, which stays within the same installation."""
-        session = self.new_session()
-        session._found_sockets = self._found_sockets
-        return session.command_client()
+        return self.new_session().command_client()
 
     def console_clients(self) -> Sequence[Client]:
         """Return the clients for the console: a reachable one first, then the fallbacks.
@@ -151,7 +154,12 @@ class CommandSession:
             self._found_sockets = [sockets.find_process(os.environ, self._timeout_s).path]
         else:
             self._found_sockets = sockets.find_installation(os.environ, self._timeout_s)
-        return Client(self._found_sockets[0], self._timeout_s)
+        path = self._found_sockets[0]
+        if self._should_warn and (
+            note := sockets.describe_choice(os.environ, path, self._timeout_s)
+        ):
+            sys.stderr.write(f"dnslbctl: {output.sanitize(note)}\n")
+        return Client(path, self._timeout_s)
 
     @property
     def _timeout_s(self) -> float:

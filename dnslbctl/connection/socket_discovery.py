@@ -6,6 +6,7 @@ never guesses: if they do not belong to one cluster, it lists them in an error.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
@@ -51,6 +52,30 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     if len(paths) > 1:
         raise Ambiguous("\n  ".join([_AMBIGUOUS_MESSAGE, *paths]))
     return Client(paths[0], timeout_s)
+
+
+def describe_choice(environ: Mapping[str, str], path: str, timeout_s: float) -> str:
+    """Name the instance at `path` if the search has skipped a dead socket; otherwise return "".
+
+    The operator may have meant the instance that has crashed.
+    """
+    uid = os.geteuid()
+    paths = find_sockets(search_directories(environ, uid), uid)
+    dead_paths = [other for other in paths if other != path and _is_dead(other)]
+    if not dead_paths:
+        return ""
+    try:
+        status = Client(path, min(timeout_s, PROBE_S)).get("/status").value
+        instance = f"instance {status['instance_id']} at {path}"
+    except Unreached:
+        instance = path  # The command itself reports the error.
+    return f"using {instance}; nothing listens on {', '.join(dead_paths)}"
+
+
+def _is_dead(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
+        sock.settimeout(PROBE_S)
+        return sock.connect_ex(path) == errno.ECONNREFUSED
 
 
 def _is_dnslb(pid: str) -> bool:

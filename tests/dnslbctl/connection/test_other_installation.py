@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -39,6 +40,21 @@ def _search_only_own_directories(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 def other(tmp_path: Path) -> Iterator[Daemon]:
     with running_daemon(tmp_path / "system/a.sock", make_status()) as daemon:
         yield daemon
+
+
+@pytest.mark.parametrize("argv", [("status", "--check"), ("status", "--json"), PAUSE])
+def test_instance_is_named_if_a_dead_socket_was_skipped(
+    cli: CliRunner, other: Daemon, tmp_path: Path, argv: tuple[str, ...]
+) -> None:
+    assert cli.ctl(*argv)[2] == ""
+    dead_path = tmp_path / "system/b.sock"
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.bind(str(dead_path))
+    exit_code, _, error = cli.ctl(*argv)
+    assert exit_code == 0
+    assert error.startswith("dnslbctl: using instance ")
+    assert error.endswith(f" at {other.path}; nothing listens on {dead_path}\n")
+    assert cli.ctl("--socket", str(other.path), *argv)[2] == ""
 
 
 def test_socket_in_the_environment_has_no_fallback(
