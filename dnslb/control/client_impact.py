@@ -171,4 +171,5 @@ def flapping_message(status: Status) -> messages.Flapping | None:
     if not flaps:
         return None
     _, name, address = max(flaps)
-    return {"addresses": len(flaps), "name": name, "address": address}
+    servers = {server for _, _, server in flaps}
+    return {"addresses": len(flaps), "servers": len(servers), "name": name, "address": address}

@@ -192,8 +192,15 @@ def describe_flapping(status: messages.Status) -> str:
     """Name the address that flaps most often and count the others, or return "" if none does."""
     if not (summary := status.get("flapping")):
         return ""
-    prefix = f"{summary['addresses']:,} addresses, including " if summary["addresses"] > 1 else ""
-    return sanitize(f"{prefix}{record_value(summary['address'])} in {summary['name']}")
+    address = record_value(summary["address"])
+    text = f"{address} in {summary['name']}"
+    if summary["addresses"] == 1:
+        return sanitize(text)
+    if "servers" not in summary:  # Daemons up to 0.7.0 count a server once for each name.
+        return sanitize(f"{summary['addresses']:,} endpoints, including {text}")
+    if summary["servers"] == 1:
+        return sanitize(f"{address} in {count(summary['addresses'], 'name')}")
+    return sanitize(f"{summary['servers']:,} servers, including {text}")
 
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
