@@ -29,7 +29,12 @@ from dnslbctl.console.widgets.pane import DETAIL_LINES
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.pages.headline import headline
-from dnslbctl.pages.overview import client_impact_lines, overview, shared_servers_lines
+from dnslbctl.pages.overview import (
+    client_impact_lines,
+    drained_servers_lines,
+    overview,
+    shared_servers_lines,
+)
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.text.output import Line, sanitize
 
@@ -329,7 +334,8 @@ class PaneLayout:
     def _impact_lines(self) -> list[Line]:
         is_stale = bool(self._feed.offline)
         impact_lines = client_impact_lines(self._model, self._formatter, is_stale=is_stale)
-        return [*impact_lines, *shared_servers_lines(self._model)]
+        drained_lines = drained_servers_lines(self._model, self._formatter)
+        return [*impact_lines, *shared_servers_lines(self._model), *drained_lines]
 
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""

@@ -8,7 +8,7 @@ from dnslb.api.codec import from_time
 from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.servers import servers_summary
+from dnslbctl.pages.servers import servers_summary, stop_lines
 from dnslbctl.pages.status import (
     describe_failed_addresses,
     describe_flapping,
@@ -115,6 +115,12 @@ def shared_servers_lines(model: ViewModel) -> list[Line]:
     if not model.servers.are_shared or not model.servers:
         return []
     return [[(f"{'servers':12}", "dim"), *servers_summary(model.servers.all())]]
+
+
+def drained_servers_lines(model: ViewModel, context: RenderContext) -> list[Line]:
+    """Render the lines that say whether the drained servers may be stopped."""
+    lines = stop_lines(model.servers.stop_advice(), context.terminal)
+    return [[(f"{'drained':12}", "dim"), *line] for line in lines]
 
 
 def _names_line(model: ViewModel) -> Line:

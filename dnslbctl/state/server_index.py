@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.servers import ServerUse, summarize_server
+from dnslb.api.servers import ServerUse, summarize_server, with_stop_advice
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -35,6 +35,7 @@ class ServerIndex:
         self._count: int | None = None
         self._summaries: dict[str, messages.Server] = {}
         self._unstable_alerts: dict[str, messages.Attention] = {}
+        self._stop_advice: dict[str, messages.StopAdvice] = {}
 
     def reset(self) -> None:
         """Forget everything, because endpoints were added or removed."""
@@ -52,6 +53,20 @@ class ServerIndex:
         self._unstable_alerts = {a["subject"]: a for a in alerts if a["kind"] == Kind.UNSTABLE}
         self.invalidate((*previous, *self._unstable_alerts))
         return previous.keys() != self._unstable_alerts.keys()
+
+    def update_stop_advice(self, advice: Mapping[str, messages.StopAdvice]) -> bool:
+        """Replace the daemon's advice on the drained servers, and return whether it differs."""
+        previous = self._stop_advice
+        self._stop_advice = dict(advice)
+        if previous == advice:
+            return False
+        self.invalidate((*previous, *advice))
+        return True
+
+    def stop_advice(self) -> dict[str, messages.StopAdvice]:
+        """Return the advice that is still valid, by address."""
+        servers = filter(None, map(self.find, self._stop_advice))
+        return {server["address"]: server["stop"] for server in servers if "stop" in server}
 
     def __len__(self) -> int:
         if self._count is None:
@@ -85,6 +100,7 @@ class ServerIndex:
         if (server := self._summaries.get(address)) is None:
             uses = [_to_use(lb, lb.rows[index]) for lb, index in self._index()[address]]
             server = summarize_server(address, uses, self._unstable_alerts.get(address))
+            server = with_stop_advice(server, self._stop_advice.get(address))
             self._summaries[address] = server
         return server
 

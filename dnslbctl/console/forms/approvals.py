@@ -95,7 +95,7 @@ def _evaluate_batches(
     if not changes:
         return FormEvaluation("", command_request(kind, []), blocker="none of these is still held")
     parts = tuple(
-        RowRequest(None, count(len(ids), "change"), command_request(kind, ids))
+        RowRequest(count(len(ids), "change"), command_request(kind, ids))
         for ids in id_batches([change["id"] for change in changes])
     )
     effects = [text_line("DNS stays as it is for these records")]

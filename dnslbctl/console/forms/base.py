@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -60,8 +60,6 @@ class FormRequest:
 class RowRequest:
     """One of several requests that a form sends, each for one row."""
 
-    row_key: Hashable
-    """The key of the row that this request applies to."""
     name: str
     """The row's display name, used in error messages."""
     request: FormRequest

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.text import and_more
@@ -25,8 +25,6 @@ class Outcome(NamedTuple):
 
     text: str
     is_success: bool = True
-    row_key: Hashable = None
-    """The key of the affected row, if the form applies to several rows."""
 
 
 async def send(connection: DaemonConnection, evaluation: FormEvaluation) -> Sequence[Outcome]:
@@ -48,14 +46,14 @@ async def send(connection: DaemonConnection, evaluation: FormEvaluation) -> Sequ
                 return error
         omitted_note = and_more(len(reply_texts) - _SENTENCES_MAX, " (", ")")
         text = "; ".join(reply_texts[:_SENTENCES_MAX]) + omitted_note
-        return Outcome(text, row_key=row_request.row_key)
+        return Outcome(text)
 
     results = await asyncio.gather(*map(send_row_request, evaluation.parts))
     failures = [result for result in results if isinstance(result, Failed)]
     if len(failures) == len(results) and not any(isinstance(err, Unreached) for err in failures):
         raise Refused("\n".join(dict.fromkeys(map(str, failures))))
     return [
-        Outcome(f"{row_request.name}: {result}", is_success=False, row_key=row_request.row_key)
+        Outcome(f"{row_request.name}: {result}", is_success=False)
         if isinstance(result, Failed)
         else result
         for row_request, result in zip(evaluation.parts, results, strict=True)

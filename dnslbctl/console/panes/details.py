@@ -18,7 +18,7 @@ from dnslbctl.pages.changes import change_lines, folded_change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
 from dnslbctl.pages.events import event_detail_lines
 from dnslbctl.pages.members import cluster_line, member_lines
-from dnslbctl.pages.servers import server_lines
+from dnslbctl.pages.servers import server_lines, stop_lines
 from dnslbctl.pages.why import balancer_lines
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.held_withdrawals import held_withdrawals
@@ -76,7 +76,10 @@ def endpoint_details(
         return []
     name = model.display_name(key)
     dns_state = model.describe_dns_state(key[0], row)
-    return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
+    lines = endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
+    if advice := model.servers.stop_advice().get(row.address):
+        lines[1:1] = stop_lines({row.address: advice}, formatter.terminal)
+    return lines
 
 
 def change_details(formatter: RowFormatter, key: str | FoldKey) -> list[Line]:

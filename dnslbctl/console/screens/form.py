@@ -46,7 +46,8 @@ class FormScreen(OverlayScreen):
     the reply, the outcome appears as a notification.
 
     `evaluate` checks the form against the current state. `send_commands` submits it and may raise
-    `Failed`. `fetch_default` fetches a default as (field, value), or returns None.
+    `Failed`. `fetch_default` fetches a default as (field, value), or returns None. `follow_up`
+    returns the lines below the outcome that keep changing, such as when a server may be stopped.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -75,6 +76,8 @@ class FormScreen(OverlayScreen):
         evaluate: FormEvaluator,
         send_commands: SendCommands,
         fetch_default: FetchDefault | None = None,
+        *,
+        follow_up: Callable[[FormEvaluation], list[Line]],
     ) -> None:
         super().__init__(classes="danger" if form.is_risky else "")
         self.form = form
@@ -82,6 +85,8 @@ class FormScreen(OverlayScreen):
         self._evaluate = evaluate
         self._send_commands = send_commands
         self._fetch_default = fetch_default
+        self._follow_up = follow_up
+        self._result_lines: list[Line] = []
         self._state: FormState = "opening"
         self._refusal_lines: list[Line] = []
         self._hidden_advanced = {field.name: field for field in form.fields if field.is_advanced}
@@ -349,21 +354,39 @@ class FormScreen(OverlayScreen):
 
     def _show_result(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
         if not self._is_top_screen():
+            # A notification is not updated, so it must not show a countdown.
+            if self._follow_up_lines():
+                lines = [[("the summary (key 1) shows when the server may be stopped", "")], *lines]
             self._notify_outcome(lines, severity)
             return
         self._state = "done"
         self._hidden_advanced = {}
-        self.call_after_refresh(self._fit_body)
         for selector in ("#so", "#verb", "#do", ".field"):
             for widget in self.query(selector):
                 widget.display = False
-        self._show_lines("#verdict", lines[:_OUTCOME_LINES_MAX])
-        # Lines that do not fit in the footer go into the form's scrollable body.
-        if extra_lines := lines[_OUTCOME_LINES_MAX:]:
-            self._show_lines("#so", extra_lines)
+        self._result_lines = lines
+        self.refresh_result()
         cancel_button = self.query_one("#cancel", Button)
         cancel_button.label = "Close"
         self.set_focus(cancel_button)
+
+    def refresh_result(self) -> None:
+        """Show the outcome with its current follow-up, if the form has been submitted."""
+        if self._state != "done" or not self._is_fully_mounted():
+            return
+        follow_up = self._follow_up_lines()
+        if follow_up:
+            # The target's line has its state from before the command.
+            self.query_one("#what").display = False
+        footer_count = _OUTCOME_LINES_MAX - len(follow_up)
+        self._show_lines("#verdict", [*self._result_lines[:footer_count], *follow_up])
+        # Lines that do not fit in the footer go into the form's scrollable body.
+        self._show_lines("#so", self._result_lines[footer_count:])
+        self.call_after_refresh(self._fit_body)
+
+    def _follow_up_lines(self) -> list[Line]:
+        assert self.evaluation is not None
+        return self._follow_up(self.evaluation)
 
     def _is_top_screen(self) -> bool:
         return self.is_attached and self.app.screen is self

@@ -1,14 +1,21 @@
-"""``drain --wait`` judges what the name servers return now, on clocks that may be stepped."""
+"""``drain --wait`` judges what the name servers return now, on clocks that may be stepped.
+
+The advice on when to stop a drained server makes the same calculation.
+"""
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import replace
+from typing import Any
 
 import pytest
 import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
+from dnslb.control.stop_advice import fetch_stop_advice
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.coordinators.carried_caches import ENTRIES_MAX, with_caches
 from dnslb.daemon.observe.event_log import EventLog
@@ -20,6 +27,7 @@ from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.steering import Pool, SteeredName, SteeredView
+from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
@@ -125,6 +133,23 @@ class WaitRig:
     async def wait(self, timeout_s: float = 1000.0) -> CommandReply:
         command = Command("drain", (DRAINED_IP,), "kim", "new disk", wait=True)
         return await self._operations.perform(command, timeout_s)
+
+    @asynccontextmanager
+    async def tracking_drains(self) -> AsyncIterator[None]:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._operations.drain_tracker.run)
+            yield
+            nursery.cancel_scope.cancel()
+
+    async def stop_advice(self) -> str:
+        return (await fetch_stop_advice(self._operations))[DRAINED_IP]["sentence"]
+
+    @property
+    def status(self) -> Status:
+        return self._operations.status.value
+
+    def update_status(self, **fields: Any) -> None:
+        self._operations.status.set(replace(self.status, **fields))
 
     def replace_single_instance(self, owned: dict[RRsetKey, OwnedRRset]) -> ReplacedInstance:
         instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
@@ -367,3 +392,78 @@ async def test_wait_fails_while_a_steered_name_returns_the_address(
     reply = await rig.wait(100)
     assert not reply.ok
     assert f"still returns {DRAINED_IP} for cdn.{ZONE}" in str(reply)
+
+
+@pytest.mark.parametrize(("served_ttl", "expected"), [(60, "51s"), (120, "1m51s")])
+async def test_server_is_safe_to_stop_when_the_wait_ends(
+    autojump_clock: MockClock, served_ttl: int, expected: str
+) -> None:
+    rig = WaitRig()
+    await rig.serve_once(served_ttl)
+    async with rig.tracking_drains():
+        await rig.stop_advice()
+        await trio.sleep_until(10.5)
+        assert await rig.stop_advice() == f"safe to stop in {expected}"
+        assert (await rig.wait()).ok
+        assert await rig.stop_advice() == "safe to stop"
+
+
+@pytest.mark.parametrize("response", [Records((DRAINED_IP,), 60), NO_RESPONSE])
+async def test_safe_to_stop_is_revoked_if_a_name_server_stops_confirming_it(
+    autojump_clock: MockClock, response: Answer
+) -> None:
+    rig = WaitRig()
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        assert await rig.stop_advice() == "safe to stop"
+        rig.servers.fixed_response_by_server[NS2] = response
+        await trio.sleep(40)
+        assert (await rig.stop_advice()).startswith("do not stop yet: ")
+
+
+async def test_countdown_restarts_if_the_address_was_in_dns_between_two_requests(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        assert await rig.stop_advice() == "safe to stop"
+        wall = rig.clock.now().wall
+        withdrawal = replace(rig.status.changes[0], applied_wall=wall, published_wall=wall)
+        rig.update_status(changes=(withdrawal,))
+        assert (await rig.stop_advice()).startswith("safe to stop in 1m")
+
+
+@pytest.mark.parametrize(
+    ("endpoint_fields", "expected"),
+    [
+        ({"published": True}, "still in DNS for api.example.org"),
+        ({"published": False}, "not drained in api.example.org"),
+        (
+            {
+                "published": False,
+                "counts_as": "drained",
+                "override": replace(DRAIN, expires_wall=1.0),
+            },
+            "the drain expires too soon; extend it",
+        ),
+    ],
+)
+async def test_server_is_not_safe_to_stop_while_another_name_may_use_it(
+    autojump_clock: MockClock, endpoint_fields: dict[str, Any], expected: str
+) -> None:
+    rig = WaitRig()
+    api = make_lb_view("api.example.org", ep(DRAIN.endpoint, **endpoint_fields))
+    rig.update_status(loadbalancers={**rig.status.loadbalancers, api.name: api})
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        assert await rig.stop_advice() == f"do not stop: {expected}"
+
+
+async def test_server_is_not_safe_to_stop_if_dnslb_cannot_know(autojump_clock: MockClock) -> None:
+    rig = WaitRig(unverified="verification is off")
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        assert (await rig.stop_advice()).startswith("the TTL has passed, but the change could not")
+        rig.update_status(lease=None)
+        assert (await rig.stop_advice()).startswith("clients may still use it")

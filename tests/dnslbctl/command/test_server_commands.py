@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.model.views.drain_progress import DrainProgress
 from dnslb.model.views.status import LogEntry
 from dnslbctl.client import Client
 from dnslbctl.command import prompt
@@ -214,3 +215,26 @@ def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monke
     assert cli.ctl(kind, HEALTHY, "--reason", "deployment", "--keep-others")[0] == 0
     assert ["keep_others" in body for body in bodies] == [False, True]
     assert [command.keep_others for command in served.commands] == [False, True]
+
+
+def test_drain_without_wait_points_to_the_countdown_in_servers(served, cli):
+    drain = ("drain", FAILED[0], "--reason", "reboot")
+    assert cli.ctl(*drain)[1].count("cached answers") == 1
+    assert "cached answers" not in cli.ctl(*drain, "--wait")[1] + cli.ctl(*drain, "--json")[1]
+    served.sim.command("drain", FAILED[0])
+    served.daemon.fake_ops.drains = {FAILED[0]: DrainProgress(cached_s=51)}
+    served.daemon.fake_ops.set_status(served.sim.status)
+    assert "safe to stop in 51s; drained" in cli.ctl("servers")[1]
+
+
+@pytest.mark.parametrize(
+    ("addresses", "expected"), [(FAILED[:1], f"{FAILED[0]} in 6 names"), (FAILED, "2 servers, ")]
+)
+def test_status_counts_a_flapping_server_once(served, cli, addresses, expected):
+    status = served.sim.status
+    flapping = tuple((address, 1) for address in addresses)
+    lbs = {name: replace(lb, flapping=flapping) for name, lb in status.loadbalancers.items()}
+    served.daemon.fake_ops.set_status(replace(status, loadbalancers=lbs))
+    (line,) = (line for line in cli.ctl("status")[1].splitlines() if "flapping" in line)
+    assert expected in line
+    assert json.loads(cli.ctl("status", "--json")[1])["flapping"]["addresses"] == 6 * len(addresses)

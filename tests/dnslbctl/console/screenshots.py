@@ -52,6 +52,7 @@ class ScreenshotSpec:
     expected_text: str
     use_unicode: bool = True
     typed_text: str = ""
+    keys_after_text: tuple[str, ...] = ()
 
 
 SCREENSHOTS = (
@@ -74,6 +75,15 @@ SCREENSHOTS = (
     ScreenshotSpec("servers", SMALL_SIZE, ("b",), "b By name"),
     ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "Note: the journal"),
     ScreenshotSpec("uptime", SMALL_SIZE, ("u",), "The bars run"),
+    # This one comes last, because it changes the cluster.
+    ScreenshotSpec(
+        "drained",
+        SMALL_SIZE,
+        ("2", "G", "d"),
+        "safe to stop in",
+        typed_text="disk swap",
+        keys_after_text=("enter", "enter", "enter"),
+    ),
 )
 
 
@@ -126,6 +136,7 @@ def capture_screenshot(screenshot: ScreenshotSpec, socket_path: Path) -> None:
         await driver.press(*screenshot.keys_to_press)
         if screenshot.typed_text:
             await driver.write(screenshot.typed_text)
+        await driver.press(*screenshot.keys_after_text)
         await driver.wait_text(screenshot.expected_text)
         await asyncio.sleep(1)  # the agents' votes are fetched after the first paint
         await driver.settle()

@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.alerts.incident_events import IncidentEventLogger
 from dnslb.model.steering import Pool, SteeredName, SteeredView
+from dnslb.model.views.drain_progress import DrainProgress
 from dnslb.model.views.status import LogEntry, OpenIncident
 from dnslbctl.client import Client
 from tests.dnslbctl.console.actions import submit
@@ -77,6 +78,32 @@ def test_commands_on_a_server_are_one_command_for_its_address(served):
 
     run_console(served.daemon.path, scenario)
     assert sent(served) == [("drain", (FAILED[0],), None)]
+
+
+def test_drain_of_a_marked_server_shows_when_to_stop_it_and_ends_the_mark(served):
+    operations = served.daemon.fake_ops
+
+    async def scenario(driver):
+        await driver.press("2")
+        await driver.wait_text("6 of 6")
+        await driver.press("space", "d")
+        await driver.write("disk swap")
+        await submit(driver)
+        await driver.wait_text(f"{FAILED[0]}: clients may still use it")
+        served.sim.command("drain", FAILED[0])
+        operations.drains = {FAILED[0]: DrainProgress(cached_s=51)}
+        operations.set_status(served.sim.status)
+        await driver.wait_text(f"{FAILED[0]}: safe to stop in 51s")
+        operations.drains = {FAILED[0]: DrainProgress(cached_s=0)}
+        await driver.wait_text(f"✓ {FAILED[0]}: safe to stop")
+        await driver.press("escape")
+        await driver.wait_text("0 of 6  safe to stop; ")
+        assert " marked" not in driver.text
+        served.sim.command("clear", FAILED[0])
+        operations.set_status(served.sim.status)
+        await driver.wait_until(lambda: "safe to stop" not in driver.text)
+
+    run_console(served.daemon.path, scenario)
 
 
 def test_preview_that_is_late_for_the_opening_form_is_requested_again(served, monkeypatch):

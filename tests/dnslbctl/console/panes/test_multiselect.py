@@ -28,8 +28,6 @@ async def mark_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
 
 
 def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daemon) -> None:
-    """The failed row also stays marked."""
-
     async def perform_command(command: Command, timeout_s: float) -> CommandReply:
         daemon.fake_ops.commands.append((command, timeout_s))
         if command.subjects == (MAIL_URL,):
@@ -53,8 +51,6 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
         await submit(driver)
         await driver.wait_text("1 of 2 succeeded", "no, not this one", f"{WWW_URL} is drained")
         await driver.press("enter")
-        assert "1 marked" in driver.text
-        await driver.press("escape")
         assert " marked" not in driver.text
 
     with patch.object(daemon.fake_ops, "perform", perform_command):
