@@ -33,8 +33,9 @@ def read_history(source: Path, journal: Path, *arguments: object) -> dict[str, o
 
 
 @pytest.mark.timeout(600)
-def test_previous_release_finds_the_same_history_beside_the_summaries(tmp_path) -> None:
-    release = extract_release(PREVIOUS_RELEASE, tmp_path)
+@pytest.mark.parametrize("name", [pytest.param("0.6.0", marks=pytest.mark.long), PREVIOUS_RELEASE])
+def test_earlier_release_finds_the_same_history_beside_the_summaries(tmp_path, name) -> None:
+    release = extract_release(name, tmp_path)
     subprocess.run([sys.executable, "-c", RECORD_CHURN, tmp_path], cwd=ROOT, check=True)
     (journal,) = tmp_path.glob("state/*/journal")
     at_wall = readable_files(journal)[-1].header.wall + 0.5

@@ -29,6 +29,7 @@ COMMIT_BY_RELEASE = {
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
     "0.5.0": "db8180b9c8cf1c341ccd6694816f7148f482ba88",
     "0.6.0": "17319d4848bfdb52efd90b31c3ab67659922b1f2",
+    "0.7.0": "e06fd5052508a2f38b1055082d648c31f25893d4",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
