@@ -15,6 +15,7 @@ from dnslbctl.console.panes import details
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.incidents import IncidentsScreen
 from dnslbctl.console.screens.page import TextPageScreen
+from dnslbctl.console.screens.uptime import UptimeScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.pages.incidents import timeline_page
 from dnslbctl.pages.server_availability import server_availability_page
@@ -59,25 +60,27 @@ class HistoryPages:
         )
 
     async def action_uptime(self) -> None:
-        title = "$ dnslbctl availability --by server"
-        await self._app.push_screen(TextPageScreen(title, self._fetch_uptime, is_wide=True))
+        title = "$ dnslbctl availability --by server --since"
+        await self._app.push_screen(UptimeScreen(title, self._fetch_uptime))
 
     async def open_server(self, address: str) -> None:
         """Show a server's state, followed by its uptime."""
 
-        async def fetch_page(width: int) -> Text:
+        async def fetch_page(since: str, width: int) -> Text:
             text = self._styler.text(details.server_details(self._formatter, address, is_page=True))
             try:
-                uptime = await self._fetch_uptime(width, address)
+                uptime = await self._fetch_uptime(since, width, address)
             except Failed as error:
                 uptime = Text(f"The uptime is unavailable: {sanitize(str(error))}")
             return Text("\n\n").join([text, uptime])
 
-        title = self._styler.to_displayable(f"Server {record_value(address)}")
-        await self._app.push_screen(TextPageScreen(title, fetch_page, is_wide=True))
+        title = self._styler.to_displayable(f"Server {record_value(address)}, last")
+        await self._app.push_screen(UptimeScreen(title, fetch_page))
 
-    async def _fetch_uptime(self, width: int, address: str | None = None) -> Text:
-        reply = await self._connection.get(f"/availability/servers{query(called=address)}")
+    async def _fetch_uptime(self, since: str, width: int, address: str | None = None) -> Text:
+        reply = await self._connection.get(
+            f"/availability/servers{query(since=since, called=address)}"
+        )
         return self._render(reply, server_availability_page, width)
 
     def _render(self, reply: Reply, render_page: Callable[..., list[str]], width: int) -> Text:

@@ -3,31 +3,51 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from itertools import groupby
+from typing import TYPE_CHECKING, NamedTuple
 
+from dnslb.api.codec import from_time, to_time
 from dnslbctl.pages.availability import NO_DATA_TEXT, duration_cell, format_percentage
+from dnslbctl.text.local_time import to_local
 from dnslbctl.text.output import Terminal, clock, paragraph, record_value, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_HEADER = ("SERVER", "AVAILABLE", "OUTAGES", "DOWN", "PARTLY", "MAINT.", "WHEN")
+
+class _Mark(NamedTuple):
+    """How a bar shows one state."""
+
+    unicode: str
+    ascii: str
+    tone: str
+    meaning: str
+
+    def draw(self, length: int, terminal: Terminal) -> str:
+        return terminal.paint(
+            (self.unicode if terminal.unicode else self.ascii) * length, self.tone
+        )
+
+
+_HEADER = ("SERVER", "AVAILABLE", "OUTAGES", "DOWN", "PARTLY", "MAINT.", "")
 _MARKS = {
-    "d": ("█", "#", "down"),
-    "p": ("▄", "+", "partly down"),
-    "m": ("░", "=", "maintenance"),
-    "u": ("▁", "_", "up"),
-    "?": ("·", ".", "no data"),
+    "d": _Mark("█", "#", "bad", "down"),
+    "p": _Mark("▄", "+", "warn", "partly down"),
+    "m": _Mark("░", "m", "maintenance", "maintenance"),
+    "u": _Mark("━", "-", "ok", "up"),
+    "?": _Mark("·", ".", "dim", "no data"),
 }
-"""For each letter of a timeline, worst first: its Unicode mark, its ASCII mark and its meaning."""
+"""The mark for each letter of a timeline, worst first."""
+_AXIS_GAP = 2
+"""The least number of spaces between two labels of the time axis."""
 _BAR_WIDTH_MIN = 14
-_BAR_WIDTH_MAX = 56
+_BAR_WIDTH_MAX = 84
 
 
 def server_availability_page(
     rows: Sequence[messages.ServerAvailability], now: str, terminal: Terminal
 ) -> list[str]:
-    """Render the table, with the bars' period and legend below it."""
+    """Render the table, with a time axis above the bars and a legend below them."""
     if not rows:
         return [NO_DATA_TEXT]
     figures = [
@@ -38,25 +58,28 @@ def server_availability_page(
             duration_cell(row["down_seconds"]),
             duration_cell(row["partly_down_seconds"]),
             duration_cell(row["maintenance_seconds"]),
+            "",
         )
         for row in rows
     ]
-    width = _BAR_WIDTH_MAX
-    if terminal.width is not None:
-        used = sum(max(map(len, column)) + 2 for column in zip(_HEADER[:-1], *figures, strict=True))
-        room = terminal.width - used
-        # Without room beside the figures, the table puts the bar on an indented line of its own.
-        width = min(width, room if room >= _BAR_WIDTH_MIN else terminal.width - 4)
-    cells = [
-        (*texts, (_bar(row["timeline"], width, terminal), "warn" if row["outages"] else "dim"))
-        for texts, row in zip(figures, rows, strict=True)
-    ]
-    legend = ", ".join(f"{marks[not terminal.unicode]} {marks[2]}" for marks in _MARKS.values())
+    table_lines = table(_HEADER, figures, terminal, right=range(1, len(_HEADER) - 1))
+    indent = sum(max(map(len, column)) + 2 for column in zip(_HEADER, *figures, strict=True)) - 2
+    line_width = terminal.width or indent + _BAR_WIDTH_MAX
+    is_beside = line_width - indent >= _BAR_WIDTH_MIN
+    if not is_beside:
+        indent = 4
+    width = min(line_width - indent, _BAR_WIDTH_MAX)
+    start = rows[0]["timeline_from"]
+    axis = terminal.paint(_time_axis(start, now, width, terminal), "dim")
+    bars = (_bar(row["timeline"], width, terminal) for row in rows)
+    lines = []
+    for line, chart in zip(table_lines, (axis, *bars), strict=True):
+        lines += [f"{line}  {chart}"] if is_beside else [line, " " * indent + chart]
     return [
-        *table(_HEADER, cells, terminal, right=range(1, len(_HEADER) - 1)),
+        *lines,
         "",
-        *paragraph(f"The bars run from {clock(rows[0]['timeline_from'], now)} to now:", terminal),
-        *paragraph(legend, terminal),
+        *paragraph(f"The bars run from {clock(start, now)} to now:", terminal),
+        ", ".join(f"{mark.draw(1, terminal)} {mark.meaning}" for mark in _MARKS.values()),
         *(_outage_lines(rows[0]["recent_outages"], now, terminal) if len(rows) == 1 else ()),
     ]
 
@@ -73,4 +96,28 @@ def _bar(timeline: str, width: int, terminal: Terminal) -> str:
     size = len(timeline)
     slices = (timeline[i * size // width : (i + 1) * size // width] for i in range(width))
     letters = (next((letter for letter in _MARKS if letter in part), "?") for part in slices)
-    return "".join(_MARKS[letter][not terminal.unicode] for letter in letters)
+    return "".join(_MARKS[letter].draw(len([*run]), terminal) for letter, run in groupby(letters))
+
+
+def _time_axis(start: str, now: str, width: int, terminal: Terminal) -> str:
+    """Label the bars with as many times as fit. Each is the start of the mark below its tick."""
+    start_wall = from_time(start)
+    span_s = from_time(now) - start_wall
+    tick, end = ("┌", "now┐") if terminal.unicode else ("|", "now|")
+
+    def label_at(column: int) -> str:
+        timestamp = to_time(start_wall + span_s * column / width)
+        if not now.endswith("Z"):
+            timestamp = to_local(timestamp)
+        if span_s > 1.5 * 86400:
+            return f"{tick}{timestamp[5:10]} {timestamp[11:16]}"
+        return tick + (timestamp[11:16] if span_s > 1800 else timestamp[11:19])
+
+    label_count = max(1, width // (len(label_at(0)) + _AXIS_GAP + len(end)))
+    axis = ""
+    for index in range(label_count):
+        column = index * width // label_count
+        axis = axis.ljust(column) + label_at(column)
+    if len(axis) + len(end) >= width:
+        return axis
+    return axis + end.rjust(width - len(axis))

@@ -17,7 +17,15 @@ Span = tuple[str, str]
 Line = Sequence[Span]
 Cell = str | Span
 
-_ANSI_CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
+_ANSI_CODES = {
+    "ok": "32",
+    "bad": "1;31",
+    "warn": "33",
+    "held": "33",
+    "dim": "2",
+    "bold": "1",
+    "maintenance": "36",
+}
 """The ANSI code of each tone that commands use; the console has more (`console.styles`)."""
 _SYMBOLS = {
     "good": ("✓", "+"),

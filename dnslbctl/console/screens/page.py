@@ -35,6 +35,7 @@ class TextPageScreen(OverlayScreen):
         Binding("right", "expand(True)", priority=True),
         Binding("left", "expand(False)", priority=True),
     ]
+    KEY_HINT: ClassVar[str] = "esc closes"
 
     def __init__(
         self,
@@ -55,7 +56,7 @@ class TextPageScreen(OverlayScreen):
             # Wrap the title in `Content`, because Textual parses a plain string as markup.
             box.border_title = Content(self._title)
             expand_hint = "right expands, left folds; " if self._fetch_expanded else ""
-            box.border_subtitle = f"{expand_hint}esc closes"
+            box.border_subtitle = expand_hint + self.KEY_HINT
             yield Static("loading...", id="text", markup=False)
 
     def on_mount(self) -> None:
@@ -65,6 +66,12 @@ class TextPageScreen(OverlayScreen):
     def action_expand(self, should_expand: bool) -> None:
         if self._fetch_expanded is not None:
             self._start_loading(self._fetch_expanded if should_expand else self._fetch_text)
+
+    def replace_page(self, title: str, fetch_text: FetchPage) -> None:
+        """Show another page, without leaving the old text below the new title meanwhile."""
+        self.query_one(VerticalScroll).border_title = Content(title)
+        self.query_one("#text", Static).update("loading...")
+        self._start_loading(fetch_text)
 
     def _start_loading(self, fetch_text: FetchPage) -> None:
         background.spawn(self, partial(self._load_text, fetch_text), "page")

@@ -1,0 +1,34 @@
+"""A page with the uptime of servers, whose period a key selects."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from itertools import cycle
+from typing import ClassVar
+
+from rich.text import Text
+from textual.binding import Binding, BindingType
+
+from dnslbctl.console.screens.page import TextPageScreen
+
+_PERIODS = ("7d", "24h", "1h")
+
+
+class UptimeScreen(TextPageScreen):
+    """Shows the last week, day or hour. `fetch_period` takes a value of ``--since`` and a width."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("u", "next_period", priority=True)]
+    KEY_HINT = "u changes the period (week, day, hour); esc closes"
+
+    def __init__(
+        self, title_prefix: str, fetch_period: Callable[[str, int], Awaitable[Text]]
+    ) -> None:
+        pages = cycle(
+            (f"{title_prefix} {since}", partial(fetch_period, since)) for since in _PERIODS
+        )
+        super().__init__(*next(pages), is_wide=True)
+        self._pages = pages
+
+    def action_next_period(self) -> None:
+        self.replace_page(*next(self._pages))
