@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
 from dnslb.model.state.replaced_instances import ReplacedInstance
+from dnslb.model.state.steered_facts import SteeredFacts
 from dnslb.model.state.stored_failures import StoredFailure, StoredLag, StoredTimer
 
 
@@ -95,6 +96,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The names with ``when-all-down = "none"`` that have had our records, and have none now."""
     hold_downs: Mapping[str, FiringTimes] = {}
     """In an instance's own store, the critical alerts that it had yet to send when it stopped."""
+    steered_names: Mapping[str, SteeredFacts] = {}
+    """The steered names that have been in service, and the TTLs that their drains wait for."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""
