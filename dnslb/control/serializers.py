@@ -369,6 +369,7 @@ def availability_message(stats: AvailabilityStats) -> messages.Availability:
         "longest_outage_seconds": round(stats.longest_outage_s, 3),
         "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
         "covers_since": time_or_none(stats.covers_since),
+        "withdrawal_seconds_max": max((round(s, 3) for s in stats.withdrawals_s), default=None),
     }
 
 
@@ -415,10 +416,17 @@ def _command_entry(kind: str, subject: str, command: Approval | Pause) -> messag
     }
 
 
+EVENT_NAMES_MAX = 3000
+"""An event with more names is sent without them, because clients read lines of at most 1 MiB."""
+
+
 def event_message(seq: int, entry: LogEntry) -> dict[str, object]:
     """Return a log entry as an API event: its own fields plus seq, at, kind and message."""
+    fields = dict(entry.fields)
+    if isinstance(names := fields.get("names"), list) and len(names) > EVENT_NAMES_MAX:
+        del fields["names"]
     return {
-        **entry.fields,
+        **fields,
         "seq": seq,
         "at": to_time(entry.at_wall),
         "kind": entry.kind,

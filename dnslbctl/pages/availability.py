@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 NO_DATA_TEXT = "the journal has no data for that period"
 _TABLE_HEADER = (
     *("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST"),
-    *("DOWN", "UNKNOWN", "TIME TO WITHDRAW"),
+    *("DOWN", "MAINT.", "UNKNOWN", "TIME TO WITHDRAW"),
 )
 
 
@@ -29,26 +29,55 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
         r for r in rows if r["available"] is not None or (r["lb"], r["address"]) not in known_keys
     ]
     shared_keys = shared_addresses(rows)
-    cells = (_row_cells(row, is_shared=(row["lb"], row["address"]) in shared_keys) for row in rows)
-    return table(_TABLE_HEADER, cells, terminal, right=range(1, len(_TABLE_HEADER) - 1))
+    figures = [_row_cells(r, is_shared=(r["lb"], r["address"]) in shared_keys) for r in rows]
+
+    def render(withdrawal_label: str) -> list[str]:
+        return table(
+            _TABLE_HEADER,
+            (
+                (*cells, _withdrawal_cell(row, withdrawal_label))
+                for cells, row in zip(figures, rows, strict=True)
+            ),
+            terminal,
+            right=range(1, len(_TABLE_HEADER) - 1),
+            optional_column=_TABLE_HEADER.index("MAINT."),
+        )
+
+    lines = render("")
+    # A last column that does not fit loses its title, and moves below each row.
+    return lines if _TABLE_HEADER[-1] in lines[0] else render("time to withdraw: ")
 
 
 def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
     endpoint = row["endpoint"]
-    withdrawal_s = row["withdrawal_seconds"]
     name: Cell = (sanitize(row["lb"]), "bold")
     if endpoint is not None:
         name = f"  {sanitize(endpoint_name(row['address'] or '', endpoint if is_shared else ''))}"
-    outages = str(row["outages"])
+    # A daemon of 0.7.0 or earlier does not separate maintenance.
+    outage_count = row.get("in_service_outages", row["outages"])
+    available = row.get("in_service_available", row["available"])
+    maintenance_s = row.get("maintenance_seconds", 0.0)
     return (
         name,
-        format_percentage(row["available"]),
-        (outages, "warn") if row["outages"] else outages,
-        duration_cell(row["longest_outage_seconds"]),
-        duration_cell(row["down_seconds"]),
-        duration_cell(row["unknown_seconds"]),
-        "" if withdrawal_s is None else duration_text(withdrawal_s),
+        availability_cell(available, maintenance_s),
+        (str(outage_count), "warn" if outage_count else ""),
+        duration_cell(row.get("in_service_longest_outage_seconds", row["longest_outage_seconds"])),
+        duration_cell(row.get("in_service_down_seconds", row["down_seconds"])),
+        duration_text(maintenance_s) if maintenance_s else "",
+        duration_cell(row.get("in_service_unknown_seconds", row["unknown_seconds"])),
     )
+
+
+def _withdrawal_cell(row: messages.Availability, label: str) -> str:
+    if row["withdrawal_seconds"] is None:
+        return ""
+    text = label + duration_text(row["withdrawal_seconds"])
+    longest_s = row.get("withdrawal_seconds_max")
+    return text if longest_s is None else f"{text}, max {duration_text(longest_s)}"
+
+
+def availability_cell(available: float | None, maintenance_s: float) -> str:
+    return "-" if available is None and maintenance_s else format_percentage(available)
 
 
 def duration_cell(seconds: float) -> str:

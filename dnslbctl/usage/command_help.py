@@ -84,10 +84,10 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "availability": (
         (
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
-            "one endpoint up; time with unknown health is excluded. TIME TO WITHDRAW is the median "
-            "time from an endpoint being marked down until the provider accepted its withdrawal. "
-            "An ADDRESS or --by server reports on servers, worst first: PARTLY is the time when "
-            "only some of their checks failed, and MAINT. the time when they were drained. "
+            "one endpoint up; time with unknown health or while drained (MAINT.) is excluded. "
+            "TIME TO WITHDRAW is the median and the maximum time from an endpoint being marked "
+            "down until the provider accepted its withdrawal. An ADDRESS or --by server reports on "
+            "servers, worst first: PARTLY is the time when only some of their checks failed. "
             f"{_PARTIAL_NAME_HELP}"
         ),
         "availability www --since 30d",
