@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import stat
 from collections.abc import Mapping
@@ -83,17 +82,15 @@ class Secret:
     def reread(self) -> Secret:
         """Return a new secret with the current content of its file. This call blocks.
 
-        Returns this object if the secret has no file or the file cannot be read.
+        Returns this object if it has no file, or came from a pipe, which can be read only once.
+        Raises `InvalidValue` if the file is unusable.
         """
-        if self.file is not None:
-            with contextlib.suppress(InvalidValue):
-                return Secret(_read_file_secret(str(self.file)), self.file)
-        return self
+        if self.file is None or stat.S_ISFIFO(_file_mode(self.file)):
+            return self
+        return Secret(_read_file_secret(str(self.file)), self.file)
 
     def refresh_in_place(self) -> bool:
-        """Reread the secret's file and update this object in place; return whether the value
-        changed.
-        """
+        """Update this object with the result of `reread`; return whether the value changed."""
         old_text, self.__text = self.__text, self.reread().reveal()
         return self.__text != old_text
 
@@ -189,10 +186,15 @@ def _read_file_secret(path: str) -> str:
 
 def is_world_readable(path: Path) -> bool:
     """Return whether the file's mode is world-readable; parent directories are not checked."""
+    return bool(_file_mode(path) & stat.S_IROTH)
+
+
+def _file_mode(path: Path) -> int:
+    """Return a file's type and permissions, or 0 if it is inaccessible."""
     try:
-        return bool(call_with_timeout(path.stat).st_mode & stat.S_IROTH)
+        return call_with_timeout(path.stat).st_mode
     except (OSError, ValueError):
-        return False
+        return 0
 
 
 def world_readable_warning(path: Path) -> str:

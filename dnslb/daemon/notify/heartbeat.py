@@ -19,7 +19,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
-from dnslb.daemon.observe.logs import secret_file_of
+from dnslb.daemon.notify.secret_files import SecretRereader
 from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
@@ -74,17 +74,21 @@ class HeartbeatSender:
         self._make_send_fn = make_call or _make_send_fn
         # When this instance was last seen to hold the lease.
         self._led_mono = float("-inf")
+        self._rereader = SecretRereader()
         self.reconfigure(config)
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
         """Apply new settings and send a heartbeat immediately, since the URL may have been
         corrected.
         """
-        self._url = None if config is None else config.heartbeat
-        self._receiver_label = "" if config is None else config.heartbeat_description
+        self._config = config or NotifyConfig()
         self._send_heartbeat: SendHeartbeatFn | None = None
         self._failure_count = 0
         self._due_mono = float("-inf")
+
+    @property
+    def _url(self) -> Secret | None:
+        return self._config.heartbeat
 
     async def run(self) -> None:
         """Send heartbeats until cancelled."""
@@ -113,6 +117,9 @@ class HeartbeatSender:
         self._led_mono = self._clock.now().mono
         if self._clock.now().mono < self._due_mono or not self._is_stable():
             return
+        await self._reread_url()
+        if (url := self._url) is None:
+            return
         revision = self._status.revision
         self._request_status()
         await self._status.wait_changed(revision)
@@ -130,13 +137,19 @@ class HeartbeatSender:
             self._alerts.clear(FAILURE_ALERT_KIND)
             return
         self._failure_count += 1
-        if (file := secret_file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
-            self._send_heartbeat = None
         delay_s = max(_BACKOFF.delay_s(self._failure_count, random.random()), failure.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
         test_command = "dnslb notify test --config FILE"
         next_step = f"check the [notify] settings and the receiver, then run {test_command}"
-        self._raise_failure_alert(f"{self._receiver_label} {failure.reason}", next_step)
+        self._raise_failure_alert(
+            f"{self._config.heartbeat_description} {failure.reason}", next_step
+        )
+
+    async def _reread_url(self) -> None:
+        old_config = self._config
+        config = await self._rereader.heartbeat(old_config)
+        if self._config is old_config and config != old_config:
+            self.reconfigure(config)
 
     def _raise_failure_alert(self, error: str, next_step: str) -> None:
         message = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"

@@ -20,8 +20,10 @@ from typing import TextIO
 
 from dnslb.api.text import JOINERS
 from dnslb.config.syntax.value_parsing import REDACTED_TEXT, Secret
+from dnslb.errors import InvalidValue
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.system.journald import JournaldFormatter, is_journald_stream
+from dnslb.net.system.replaced_files import ReplacementWarning
 
 LINE_LENGTH_MAX = 16_384
 # Secrets shorter than this are not masked in logs, because that would also mask ordinary words. The
@@ -89,12 +91,18 @@ def secret_file_of(secret: Secret | None) -> SecretFile | None:
     """
     if secret is None or secret.file is None:
         return None
+    warning = ReplacementWarning()
 
     def refresh_secret() -> bool:
-        if not secret.refresh_in_place():
+        try:
+            has_changed = secret.refresh_in_place()
+        except InvalidValue as error:
+            warning.report(str(error))
             return False
-        mask_secret(secret.reveal())
-        return True
+        warning.clear()
+        if has_changed:
+            mask_secret(secret.reveal())
+        return has_changed
 
     return SecretFile(secret.file, refresh_secret)
 

@@ -1,6 +1,8 @@
-"""Ends the back-off after provider errors as soon as a file with credentials changes.
+"""Warns when a provider's credential file becomes unusable, and ends a back-off when it changes.
 
-A provider rereads such a file when its request is refused, but that request may be minutes away.
+A provider rereads such a file when its request is refused, and repeats the request. It thus
+switches when the server does, even if the file was replaced earlier. But that may be days after a
+bad replacement, and during a back-off the next request may be minutes away.
 """
 
 from __future__ import annotations
@@ -11,45 +13,57 @@ from pathlib import Path
 import trio
 
 from dnslb.config.config import Config
-from dnslb.election.state_directory import FileStamp, read_stamp
+from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.views.status import Status
+from dnslb.net.system.replaced_files import FileSignature, ReplacementWarning, file_signatures
 from dnslb.ports import Observable
 
 POLL_INTERVAL_S = 2.0
 
 
 class CredentialWatch:
-    """Polls the providers' credential files while an alert quotes a provider's error."""
+    """Polls the providers' credential files."""
 
     def __init__(
         self, config: Config, status: Observable[Status], end_backoff: Callable[[], None]
     ) -> None:
         self._status = status
         self._end_backoff = end_backoff
+        self._signatures: dict[Path, FileSignature] = {}
         self.reconfigure(config)
 
     def reconfigure(self, config: Config) -> None:
         sections = (provider.section for provider in config.provider_configs if provider.section)
-        self._paths = [path for section in sections for path in section.credential_files()]
+        self._section_by_path = {
+            path: section for section in sections for path in section.credential_files()
+        }
 
     async def run(self) -> None:
         """Watch the files until cancelled."""
-        old_stamps = await self._read_stamps()
+        await self._poll()
+        retried_signatures = self._signatures
         while True:
             await trio.sleep(POLL_INTERVAL_S)
-            alerts = self._status.value.attention
-            if not any(alert.facts and alert.facts.provider_error for alert in alerts):
+            await self._poll()
+            if self._signatures == retried_signatures:
                 continue
-            stamps = await self._read_stamps()
-            if stamps != old_stamps:
-                old_stamps = stamps
+            alerts = self._status.value.attention
+            if any(alert.facts and alert.facts.provider_error for alert in alerts):
+                retried_signatures = self._signatures
                 self._end_backoff()
 
-    async def _read_stamps(self) -> dict[Path, FileStamp | None]:
-        paths = self._paths
-        if not paths:
-            return {}
-        # A hung mount must not keep the process from shutting down.
-        return await trio.to_thread.run_sync(
-            lambda: {path: read_stamp(path) for path in paths}, abandon_on_cancel=True
-        )
+    async def _poll(self) -> None:
+        if self._section_by_path:
+            # A hung mount must not keep the process from shutting down.
+            await trio.to_thread.run_sync(self._check_changed_files, abandon_on_cancel=True)
+
+    def _check_changed_files(self) -> None:
+        section_by_path = self._section_by_path
+        signatures = file_signatures(section_by_path)
+        for path, signature in signatures.items():
+            if signature != self._signatures.get(path, signature):
+                try:
+                    section_by_path[path].check_credential_file(path)
+                except (ConfigError, InvalidValue) as error:
+                    ReplacementWarning().report(str(error))
+        self._signatures = signatures

@@ -252,18 +252,24 @@ class WorkerPool:
         self.scrubber = scrubber
         self.process_limiter = trio.CapacityLimiter(PROCESSES_MAX)
         self._reload = renew
+        self._reload_lock = trio.Lock()
 
     def new_job(self) -> WorkerJob:
         return WorkerJob(self)
 
-    async def reload_settings(self) -> bool:
-        """Reload the settings from their files, and return whether they changed."""
-        if self._reload is None or (renewal := await trio.to_thread.run_sync(self._reload)) is None:
+    async def reload_settings(self, used: ProviderSpec) -> bool:
+        """Reload the settings from their files, and return whether they differ from ``used``.
+
+        A concurrent job may have reloaded them first.
+        """
+        if self._reload is None:
             return False
-        settings, secrets = renewal
-        self.provider = replace(self.provider, settings=settings)
-        self.scrubber = SecretScrubber(secrets, settings)
-        return True
+        async with self._reload_lock:
+            if (renewal := await trio.to_thread.run_sync(self._reload)) is not None:
+                settings, secrets = renewal
+                self.provider = replace(self.provider, settings=settings)
+                self.scrubber = SecretScrubber(secrets, settings)
+        return self.provider is not used
 
 
 class WorkerJob:
@@ -274,6 +280,7 @@ class WorkerJob:
         self._worker: Worker | None = None
         self._has_slot = False
         self._has_used_settings = False
+        self._used_provider = pool.provider
 
     async def __aenter__(self) -> Self:
         await trio.lowlevel.checkpoint()
@@ -287,8 +294,9 @@ class WorkerJob:
         if self._worker is None:
             await self._pool.process_limiter.acquire_on_behalf_of(self)
             self._has_slot = True
+            self._used_provider = self._pool.provider
             self._worker = await Worker.start(self._pool.scrubber)
-            await self._worker.send_provider_class(self._pool.provider)
+            await self._worker.send_provider_class(self._used_provider)
         return self._worker
 
     async def run_task(
@@ -306,10 +314,10 @@ class WorkerJob:
         try:
             return await (await self.start()).run_task(task, expected, limit_s, action)
         except ProviderRefusal as refusal:
-            if not await self._pool.reload_settings():
+            if not await self._pool.reload_settings(self._used_provider):
                 raise ProviderRefusal(with_restart_note(str(refusal))) from refusal
         except ProviderTemporary:
-            if not await self._pool.reload_settings():
+            if not await self._pool.reload_settings(self._used_provider):
                 raise
         await self.aclose()
         return await (await self.start()).run_task(task, expected, limit_s, action)

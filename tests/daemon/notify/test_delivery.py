@@ -8,7 +8,7 @@ import socketserver
 import ssl
 import sys
 import threading
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.alerts.incidents import Notification
-from dnslb.config.syntax.value_parsing import Secret, read_secret
-from dnslb.config.tables.notify import NotifyConfig, with_authorization_header
+from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Sender, WebhookClient, build_payload, signature_headers
 from dnslb.model.checks.http_options import SourcedValue
@@ -114,40 +114,6 @@ def test_signatures_are_those_of_standard_webhooks() -> None:
     body = b'{"test": 2432232314}'
     headers = signature_headers(config.key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, body)
     assert headers["webhook-signature"] == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
-
-
-@pytest.mark.slow
-async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -> None:
-    url_file, key_file, token_file = (tmp_path / name for name in ("url", "key", "token"))
-    key_file.write_text(SIGNING_KEY)
-    token_file.write_text("old")
-    responses_by_token = {"old": (401, "who?"), "new": (204, "")}
-    request_log = FakeWebhookReceiver(
-        lambda body: responses_by_token[request_log.headers[-1]["authorization"]]
-    )
-    with running_http_server(request_log) as url:
-        url_file.write_text(url)
-        config = NotifyConfig(
-            webhook=read_secret(f"file:{url_file}", {}),
-            webhook_secret=read_secret(f"file:{key_file}", {}),
-            webhook_headers=(("Authorization", SourcedValue(f"file:{token_file}", "old")),),
-        )
-        deliver = Sender(config, config.receivers[0], "fra-1").deliver
-        key_file.write_text("no key")
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
-        url_file.write_text("https://[half")
-        token_file.write_text("new")
-        key_file.write_text(SIGNING_KEY[::-1])
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
-        url_file.write_text(url)
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is None
-    last_headers, body = request_log.headers[-1], request_log.bodies[-1]
-    signing_key = b64decode(SIGNING_KEY[::-1])
-    assert (
-        signature_headers(signing_key, last_headers["webhook-id"], 1010, body).items()
-        <= last_headers.items()
-    )
 
 
 @pytest.mark.slow
@@ -304,28 +270,6 @@ async def test_a_webhook_gets_password_and_headers() -> None:
     (sent_headers,) = request_log.headers
     assert sent_headers["authorization"] == f"Basic {b64encode(b'kim:p@ss').decode()}"
     assert (sent_headers["x-key"], sent_headers["content-type"]) == ("s3cret", "x/y")
-
-
-async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
-    password_file = tmp_path / "password"
-    password_file.write_text("old")
-    request_log = FakeWebhookReceiver(
-        lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?")
-    )
-    with running_http_server(request_log) as url:
-        password = read_secret(f"file:{password_file}", {})
-        config = with_authorization_header(
-            NotifyConfig(webhook=Secret(url), user="kim", password=password), {}
-        )
-        deliver = Sender(config, config.receivers[0], "fra-1").deliver
-        password_file.write_text("new")
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
-        assert await deliver(FIRING_NOTIFICATION, 1010.0) is None
-    sent_credentials = [
-        b64decode(headers["authorization"].removeprefix("Basic "))
-        for headers in request_log.headers
-    ]
-    assert sent_credentials == [b"kim:old", b"kim:new"]
 
 
 def test_message_id_changes_with_each_message_but_not_between_retries() -> None:

@@ -35,6 +35,7 @@ async def test_each_change_ends_the_backoff_once_while_the_provider_fails(
     tmp_path: Path,
     autojump_clock: MockClock,
     monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.setattr(trio.to_thread, "run_sync", run_without_thread)
     path = tmp_path / "credentials"
@@ -60,4 +61,10 @@ async def test_each_change_ends_the_backoff_once_while_the_provider_fails(
         status.set(empty_status())
         path.write_text(f"{content}\n\n")
         assert await count_calls() == 0
+        assert caplog.messages == []
+        path.write_text("")
+        await count_calls()
+        (warning,) = caplog.messages
+        assert warning.startswith("keeping the previous credentials: ")
+        assert str(path) in warning
         nursery.cancel_scope.cancel()

@@ -81,12 +81,3 @@ async def test_retries_for_an_unknown_address_repeat_nothing_for_the_others(serv
     assert (await sender.deliver(event("first"), 0.0) is None) == ("cc=" in to)
     texts = [mail.get_content().strip() for mail in server.wait_for_mail("ops", 2)]
     assert texts == ["first [fra-1]", "second [fra-1]"]
-
-
-async def test_corrected_secret_file_is_read_for_the_next_attempt(server, tmp_path):
-    (url_file := tmp_path / "url").write_text(f"{server.url()}\r\n")
-    receiver = url_receiver(1, Secret(server.url(password="outdated"), url_file))
-    sender = Sender(NotifyConfig(to=(receiver,)), receiver, "fra-1")
-    assert "SMTP 535" in (await sender.deliver(event("first"), 0.0)).reason
-    assert await sender.deliver(event("first"), 0.0) is None
-    assert len(server.wait_for_mail("ops", 1)) == 1

@@ -80,6 +80,22 @@ async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None
     assert reading.rrsets == {WWW_KEY: OLD_RRSET}
 
 
+@pytest.mark.slow
+async def test_concurrent_jobs_are_all_repeated_with_the_new_settings(tmp_path: Path) -> None:
+    harness = OctodnsHarness(tmp_path)
+    renewals = iter([(harness.settings, [SECRET])])
+    harness.settings = {"path": str(tmp_path / "missing")}
+    provider = harness.provider(reload_settings=lambda: next(renewals, None))
+
+    async def read() -> None:
+        reading = await provider.read(ZONE, frozenset({WWW_KEY.name}))
+        assert reading.rrsets == {WWW_KEY: OLD_RRSET}
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        nursery.start_soon(read)
+
+
 # --------------------------------------------------------------------- processes of other kinds
 
 
