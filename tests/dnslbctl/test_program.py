@@ -169,7 +169,7 @@ def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) ->
 def test_commands_arrive_as_they_were_given(
     daemon: Daemon, command_line: str, command: Command
 ) -> None:
-    assert ctl_stdout(daemon, *command_line.split()).endswith("done\n")
+    assert "done" in ctl_stdout(daemon, *command_line.split()).splitlines()
     ((received_command, timeout_s),) = daemon.fake_ops.commands
     assert timeout_s == 30.0
     assert received_command == Command(
@@ -212,6 +212,10 @@ def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemo
         "  www.example.org  192.0.2.1",
         "  api.example.org  192.0.2.1",
         "done",
+        (
+            "clients may still use cached answers; before you stop the server, check dnslbctl "
+            "servers or add --wait"
+        ),
     ]
 
 
