@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable, Mapping
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import join_limited
+from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.status import explanations
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import AlertFacts, Severity, StatusAlert
+from dnslb.model.views.status import AlertFacts, LoadBalancerView, Severity, StatusAlert
 
+_SHOWN_MAX = 3
 _NO_EXPIRY_WARNING_S = 3600.0
 """An override or pause without an expiry becomes a warning after this many seconds."""
 _NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
@@ -26,19 +30,54 @@ set so short an override still remembers it.
 """
 
 
-def override_and_pause_alerts(
-    operator_state: OperatorState, settings: Settings, now: Now
+def pause_alerts(
+    pauses: Mapping[str, Pause], views: Iterable[LoadBalancerView], settings: Settings, now: Now
 ) -> list[StatusAlert]:
-    """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
-    alerts = []
-    for pause in operator_state.pauses.values():
-        scope_label = pause.scope or "everything"
-        scope_suffix = f" for {pause.scope}" if pause.scope else ""
-        text = f"DNS updates{scope_suffix} are {explanations.describe_pause(pause)}"
+    """Return an alert for each pause. Of overlapping ones, the widest reports a failed address."""
+    if not pauses:
+        return []
+    kept_by_scope: dict[str, dict[str, set[str]]] = {scope: {} for scope in pauses}
+    for view in views:
+        if view.zone is not None and (addresses := _awaiting_withdrawal(view)):
+            provider = settings.provider_of(view.zone).name
+            if pause := find_pause(pauses, view.zone, view.name, provider):
+                kept_by_scope[pause.scope][view.name] = addresses
+    return [_pause_alert(pause, kept_by_scope[scope], now) for scope, pause in pauses.items()]
+
+
+def _awaiting_withdrawal(view: LoadBalancerView) -> set[str]:
+    """Return the failed addresses that are in DNS although they are no longer selected."""
+    if view.is_unserved or not view.published:
+        return set()
+    failed = {*view.failing_since, *view.removed_down_since}
+    return failed.intersection(view.published).difference(view.desired)
+
+
+def _pause_alert(pause: Pause, kept_by_name: Mapping[str, set[str]], now: Now) -> StatusAlert:
+    """Return the alert of a pause that keeps the failed addresses ``kept_by_name`` in DNS."""
+    subject = pause.scope or "everything"
+    scope_suffix = f" for {pause.scope}" if pause.scope else ""
+    text = f"DNS updates{scope_suffix} are {explanations.describe_pause(pause)}"
+    next_step = f"dnslbctl resume {pause.scope}".strip()
+    if not kept_by_name:
         is_forgotten = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if is_forgotten else "info"
-        next_step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        alerts.append(StatusAlert.new(severity, Kind.PAUSED, scope_label, text, next_step))
+        return StatusAlert.new(severity, Kind.PAUSED, subject, text, next_step)
+    addresses = tuple(sorted(set().union(*kept_by_name.values())))
+    verb = "is" if len(addresses) == 1 else "are"
+    text = (
+        f"{join_limited(addresses, _SHOWN_MAX)} failed but {verb} still in DNS for "
+        f"{join_limited(sorted(kept_by_name), _SHOWN_MAX)}, because {text}"
+    )
+    facts = AlertFacts(failed=addresses)
+    return StatusAlert.new("warning", Kind.PAUSED, subject, text, next_step, facts)
+
+
+def override_alerts(
+    operator_state: OperatorState, settings: Settings, now: Now
+) -> list[StatusAlert]:
+    """Return alerts for the overrides that expire soon or may be forgotten."""
+    alerts = []
     for override in operator_state.overrides.values():
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
