@@ -53,6 +53,9 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
     down_names += (alert.subject for alert in released if alert.facts and alert.facts.failed)
     if down_names:
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
+    ipv4_names = {lb.name for lb in _in_service(status) if lb.ipv4_loss and not lb.is_unserved}
+    if ipv4_names := ipv4_names.difference(down_names):
+        yield f"IPv4 clients cannot reach {join_limited(sorted(ipv4_names), _SHOWN_MAX)}"
     failures = [
         (failure["name"], failure["addresses"])
         for failure in failed_in_dns["of"]
@@ -90,8 +93,8 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
     if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _describe_uncertain_records(status)
-    if degraded_lbs := [lb_view for lb_view in lbs if lb_view.down_families]:
-        yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].down_families[0]} address"
+    if degraded_lbs := [lb_view for lb_view in lbs if lb_view.has_lost_ipv6]:
+        yield f"{degraded_lbs[0].name} has no healthy IPv6 address"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield alert_title(alert.kind, alert.severity)

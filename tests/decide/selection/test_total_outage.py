@@ -290,16 +290,16 @@ def alert_severities_and_texts(sim: ControllerSim, kind: str) -> list[tuple[str,
     ]
 
 
-def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
-    """The name is served and the status would be green, but clients without IPv6 get no address."""
-    sim = healthy_sim(IP_A, IP_B, IPV6_A)
+def test_losing_all_ipv6_addresses_raises_a_warning() -> None:
+    """The name is served and the status would be green, but clients without IPv4 get no address."""
+    sim = healthy_sim(IP_A, IPV6_A, IPV6_B)
     assert alert_severities_and_texts(sim, "family-down") == []
-    sim.vote_all({IP_A: "down", IP_B: "down"})
-    assert published_ips(sim) == (IPV6_A,)
+    sim.vote_all({IPV6_A: "down", IPV6_B: "down"})
+    assert published_ips(sim) == (IP_A,)
     ((severity, message),) = alert_severities_and_texts(sim, "family-down")
     assert severity == "warning"
-    assert message == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
-    sim.vote_all({IP_A: "up"})
+    assert message == f"{WWW}: all IPv6 addresses are down, so it has no IPv6 record in DNS"
+    sim.vote_all({IPV6_A: "up"})
     sim.wait(20)
     assert alert_severities_and_texts(sim, "family-down") == []
 

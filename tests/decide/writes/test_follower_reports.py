@@ -85,7 +85,7 @@ def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(is_leader: bool)
     sim.start(with_lease=is_leader).vote_all({IP_A: "down", IPV6: "up"})
     sim.wait(10)
     messages_by_kind = {alert.kind: alert.sentence for alert in sim.status.attention}
-    assert messages_by_kind["family-down"] == f"{WWW}: all IPv4 addresses are down"
+    assert messages_by_kind["family-down"] == f"{WWW} has no available IPv4 address: {IP_A} is down"
     assert "in DNS" not in messages_by_kind["outage"]
     assert sim.status.loadbalancers[WWW].published is None
 

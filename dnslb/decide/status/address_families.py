@@ -1,0 +1,64 @@
+"""Finds out whether a dual-stack name has lost one of its address families, and words that."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+
+from dnslb.api.text import is_or_are, join_limited
+from dnslb.decide.selection.inputs import AddressCandidate, by_family, skipped_priorities
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.views.ipv4_loss import Ipv4Loss, has_only_ipv6
+
+
+def find_ipv4_loss(
+    candidates: Sequence[AddressCandidate], addresses_in_use: Collection[str]
+) -> Ipv4Loss | None:
+    """Return why none of the desired or published ``addresses_in_use`` is an IPv4 address.
+
+    A name whose priority in use and all better ones list only IPv6 has lost nothing.
+    """
+    if not has_only_ipv6(addresses_in_use):
+        return None
+    ipv4 = by_family(candidates)["A"]
+    priorities_in_use = (c.priority for c in candidates if c.address in addresses_in_use)
+    priority_in_use = max(priorities_in_use, default=math.inf)
+    if all(min(c.listed_priorities) > priority_in_use for c in ipv4):
+        return None
+    drained = [c for c in ipv4 if c.state == "drained"]
+    loss = Ipv4Loss(
+        down=tuple(c.address for c in ipv4 if c.state == "unhealthy"),
+        forced_down=tuple(c.address for c in ipv4 if c.state == "forced-down"),
+        awaiting_failback=tuple(c.address for c in drained if c.last_resort == "awaiting-failback"),
+        drained=tuple(c.address for c in drained if c.last_resort != "awaiting-failback"),
+    )
+    return loss if any(loss) else None
+
+
+def has_lost_ipv6(
+    candidates: Sequence[AddressCandidate], addresses_in_use: Collection[str]
+) -> bool:
+    """Return whether only IPv4 is in use, because the IPv6 addresses that could serve are down."""
+    if set(map(rtype_of, addresses_in_use)) != {"A"}:
+        return False
+    skipped = skipped_priorities(candidates)
+    pool = [c for c in candidates if not c.is_excluded and c.priority not in skipped]
+    healthy = [c for c in pool if c.state == "healthy"]
+    best_priority = min((c.priority for c in healthy or pool), default=0)
+    ipv6 = [c for c in by_family(pool)["AAAA"] if c.priority <= best_priority]
+    return {c.state for c in ipv6} == {"unhealthy"}
+
+
+def describe_ipv4_loss(loss: Ipv4Loss) -> str:
+    """List the IPv4 addresses with their states, e.g. ``192.0.2.1 is down``."""
+    addresses_by_state = {
+        "down": loss.down,
+        "forced down": loss.forced_down,
+        "waiting for failback approval": loss.awaiting_failback,
+        "drained": loss.drained,
+    }
+    return "; ".join(
+        f"{join_limited(addresses, 3)} {is_or_are(addresses)} {state}"
+        for state, addresses in addresses_by_state.items()
+        if addresses
+    )
