@@ -391,10 +391,14 @@ class ExpectationModel:
             map(usable_from_by_value.get, preferred_values), name.min_published
         )
         standby_from = max(map(unusable_from_by_value.get, preferred_values))
+        skipped_from, unskipped_from = _skip_times(
+            entries, usable_from_by_value, unusable_from_by_value
+        )
+        standby_from = min(standby_from, skipped_from)
+        preferred_from = max(preferred_from, unskipped_from)
         for entry in entries:
-            start_time = max(
-                usable_from_by_value[entry.value], standby_from if entry.priority else LONG_AGO
-            )
+            active_from = standby_from if entry.priority else unskipped_from
+            start_time = max(usable_from_by_value[entry.value], active_from)
             if start_time < NEVER:
                 bounds.required_from[entry.value] = start_time
         bounds.ideal_values = set(bounds.required_from)
@@ -407,6 +411,8 @@ class ExpectationModel:
             start_time = max(unusable_from_by_value[record_value], enough_usable_from)
             if entry.priority and entry.override_kind != "force-up":
                 start_time = min(start_time, max(preferred_from, enough_usable_from))
+            elif not entry.priority and not entry.is_ipv4:
+                start_time = min(start_time, max(skipped_from, enough_usable_from))
             bounds.forbidden_from[record_value] = start_time
             if usable_from_by_value[record_value] == NEVER:
                 bounds.down_from[record_value] = self._down_from(balancer, entry)
@@ -416,7 +422,10 @@ class ExpectationModel:
                 bounds.failed_from[record_value] = max(
                     bounds.timed_from[record_value], enough_usable_from
                 )
-                bounds.no_majority_from[record_value] = self._no_majority_from(balancer, entry)
+                kept_from = LONG_AGO if entry.is_ipv4 else unskipped_from
+                bounds.no_majority_from[record_value] = max(
+                    self._no_majority_from(balancer, entry), kept_from
+                )
         bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from
         bounds.replaceable_from = enough_usable_from
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
@@ -432,6 +441,24 @@ class ExpectationModel:
             return
         if balancer.name.when_all_down == "fallback":
             bounds.required_from = {FALLBACK_ADDRESS: down_from}
+
+
+def _skip_times(
+    entries: list[ServerEntry], usable_from: dict[str, float], unusable_from: dict[str, float]
+) -> tuple[float, float]:
+    """Return from when the primary is certainly skipped for lack of IPv4, and certainly is not."""
+    primaries = [entry for entry in entries if entry.is_ipv4 and not entry.priority]
+    standbys = [entry for entry in entries if entry.is_ipv4 and entry.priority]
+    has_ipv6_primary = any(not (entry.is_ipv4 or entry.priority) for entry in entries)
+    if not (primaries and standbys and has_ipv6_primary):
+        return NEVER, LONG_AGO
+    no_primary_from = max(unusable_from[entry.value] for entry in primaries)
+    no_standby_from = max(unusable_from[entry.value] for entry in standbys)
+    if not any(entry.is_listed for entry in primaries):
+        return NEVER, min(no_primary_from, no_standby_from)
+    primary_from = min(usable_from[entry.value] for entry in primaries)
+    standby_from = min(usable_from[entry.value] for entry in standbys)
+    return max(no_primary_from, standby_from), min(primary_from, no_standby_from)
 
 
 def flap_damping_s(failure_count: int) -> float:

@@ -25,6 +25,7 @@ from tests.generated.scenario import (
     Name,
     Provider,
     Scenario,
+    record_type,
 )
 
 LONG_AGO, NEVER = -math.inf, math.inf
@@ -82,6 +83,10 @@ class ServerEntry:
     """When the check was last edited."""
     has_passed: bool = False
     """Whether dnslb has certainly seen it pass; until then, a bare address is unknown, not down."""
+
+    @property
+    def is_ipv4(self) -> bool:
+        return record_type(self.value) == "A"
 
 
 @dataclass

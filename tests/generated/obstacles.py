@@ -36,6 +36,7 @@ class Obstacle(Enum):
     FIRST_ROUND = "the first round of checks", "gate-closed"
     NEVER_PASSED = "the address has never passed its auto-detected check", _BLOCKED_KIND
     NONE_HEALTHY = "no address is healthy", f"all-down outage {_BLOCKED_KIND}"
+    NO_IPV4 = "no IPv4 address is healthy", "family-down outage"
     UNMANAGED = "the record is unmanaged", _BLOCKED_KIND
     OTHER_FILE = "the leader's configuration is not the active one", _BLOCKED_KIND
     LACKS_NAME = "the leader lacks a name of the active configuration", "leader-lacks-name"

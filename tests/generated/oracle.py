@@ -470,6 +470,26 @@ class Oracle:
         if history.interrupted_s > LEADER_WAIT_S_MAX:
             self.obstacle_tracker.record_obstacle(Obstacle.NEW_LEADER, copy)
 
+    def _may_have_lost_ipv4(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
+        """Return whether a dual-stack name may have no IPv4 address, and not for drains alone."""
+        truth = self.ground_truth
+        entries = copy.balancer.entries_by_server.values()
+        ipv4 = [entry for entry in entries if entry.is_ipv4]
+        if len(ipv4) == len(entries):
+            return False
+        if copy.name.fqdn in truth.outdated_names:
+            # Row: "the leader's configuration is not the active one".
+            ipv4_in_all_files = [e for e in ipv4 if e.listing_changed_at == LONG_AGO]
+        else:
+            ipv4_in_all_files = ipv4
+        if any(bounds.required_from.get(e.value, NEVER) <= truth.now() for e in ipv4_in_all_files):
+            return False
+        return any(
+            self.expectations.usable_from(copy.balancer, entry) > truth.now()
+            for entry in ipv4
+            if entry.override_kind != "drain"
+        )
+
     def _record_obstacles(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
@@ -488,6 +508,8 @@ class Oracle:
             )
         if usable_from > truth.now():
             obstacles.record_obstacle(Obstacle.NONE_HEALTHY, copy)
+        if self._may_have_lost_ipv4(copy, bounds):
+            obstacles.record_obstacle(Obstacle.NO_IPV4, copy)
         self._update_ownership(copy, published_values, bounds)
         if self.history(copy).ownership == "unmanaged":
             obstacles.record_blocking_obstacle(Obstacle.UNMANAGED, copy)

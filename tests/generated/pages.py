@@ -16,7 +16,7 @@ OUTAGE = "outage"
 PROVIDER = "provider"
 BLOCKED = "failover-blocked"
 _FAMILY_BY_KIND = {
-    **dict.fromkeys(("outage", "all-down", "unstable", "held-withdrawal"), OUTAGE),
+    **dict.fromkeys(("outage", "all-down", "family-down", "unstable", "held-withdrawal"), OUTAGE),
     **dict.fromkeys(("server-silent", "zone-error", "zone-errors", "zone-unknown"), PROVIDER),
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), PROVIDER),
 }

@@ -1014,6 +1014,15 @@ REGRESSION_SCENARIOS = {
         www_names(1, 2, down_after=20),
         (START_STEP, fail(2, 8), Step("stop", how="term", wait=90), Step("start", wait=15)),
     ),
+    "losing every IPv4 address pages nobody": Scenario(
+        1, www_names(1, 2), (START_STEP, fail(1, 100)), ipv6=(2,)
+    ),
+    "a dual-stack primary stays active without IPv4": Scenario(
+        1,
+        www_names(1, 2, standby=(3, 4)),
+        (START_STEP, Step("override", 2, WWW, "drain", 30), fail(4, 20)),
+        ipv6=(1, 3),
+    ),
     "a page stays open while a warning remains": Scenario(
         1,
         www_names(1, 2),

@@ -22,6 +22,12 @@ MUTATIONS = {
     "a server that fails 30% of its requests is called healthy": Mutation(
         "dnslb.daemon.alerting.unstable_servers.SERVERS_MAX", 0, "nothing was sent"
     ),
+    "losing every IPv4 address pages nobody": Mutation(
+        "dnslb.model.views.status.LoadBalancerView.has_ipv4_outage", False, "IPv4 clients"
+    ),
+    "a dual-stack primary stays active without IPv4": Mutation(
+        "dnslb.decide.selection.inputs.skipped_priorities", lambda _: set(), "stuck"
+    ),
     "a reboot pages for a remembered failure": Mutation(
         "dnslb.model.state.stored_failures.StoredTimer.downtime_s", lambda *_: 0.0, "false-alarm"
     ),
