@@ -11,6 +11,7 @@ from dnslb.model.checks.check_failure_reason import ReasonKind
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 
+_SUBJECT = "health checks"
 _ALERT_TEXTS_BY_KIND: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
@@ -79,6 +80,6 @@ class ServiceCheckAlerter:
                 if kind == "service-error":
                     urls = [url for url in urls if error_by_url[url] == error_by_url[urls[0]]]
                 text = template.format(endpoints=join_limited(urls, 3), error=error_by_url[urls[0]])
-                self._alerts.put("info", Kind(kind), "health checks", text, next_step)
+                self._alerts.put("info", Kind(kind), _SUBJECT, text, next_step)
             else:
-                self._alerts.clear(Kind(kind))
+                self._alerts.clear(Kind(kind), _SUBJECT)

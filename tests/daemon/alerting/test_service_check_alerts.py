@@ -43,7 +43,7 @@ def test_notice_lasts_while_any_agent_only_connects() -> None:
     service_alerts.add_report(replace(connect_only_report, agent="b", reasons={}), agents)
     assert not alerts.mock_calls
     service_alerts.add_report(replace(connect_only_report, reasons={}), agents)
-    alerts.clear.assert_any_call("connect-only")
+    alerts.clear.assert_any_call("connect-only", "health checks")
 
 
 async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
