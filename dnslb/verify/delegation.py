@@ -1,77 +1,84 @@
 """Checks each zone from a resolver's point of view: its delegation and its DNSSEC signature expiry.
 
-No query leaves this machine unless the zone has a name server that is not on loopback.
+A delegation to other name servers than the verified ones is not a fault by itself: they may be the
+secondaries of a hidden primary, or serve the public side of a split view. `delegated-elsewhere`
+therefore needs one of these findings, each confirmed by this machine's resolver:
+
+- A delegated server returns other records than dnslb's.
+- It still returns an address that dnslb has withdrawn. Only this reveals a copy of the zone.
+- The parent zone says that the zone does not exist.
+
+No query is sent for a zone whose name servers are all on loopback.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from math import inf
 from typing import NamedTuple
 
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.codec import to_time
-from dnslb.errors import NameServersUnknown
+from dnslb.errors import NameServersUnknown, ProviderError
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import WithdrawnAddress
+from dnslb.model.grouping import group_by
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import (
-    AUTHORITATIVE,
-    DS,
-    NS,
-    RRSIG,
-    DnsResponse,
-    ParsedRRset,
-    decode_name,
-    encode_name,
-)
 from dnslb.net.local_address import is_loopback
 from dnslb.ports import Alerts, PublishedRecords
-from dnslb.verify.dns_query import (
-    DnsQueryClient,
-    NameServer,
-    QueryFailure,
-    Question,
-    Records,
-    to_answer,
-)
-from dnslb.verify.servers import QUERY_S_MAX, NameResolver, resolve_addresses, resolve_name_servers
+from dnslb.verify.dns_query import NameServer, Records
+from dnslb.verify.public_view import PublicView, Referral
+from dnslb.verify.withdrawal_ages import WithdrawalAges
 
 TICK_S = 60.0
 INTERVAL_S = 3600.0
+RETRY_S = 300.0
+"""How soon an inconclusive check is repeated."""
 PAUSE_BETWEEN_ZONES_S = 5.0
 """The pause between the checks of two zones."""
-NAME_SERVERS_TRIED_MAX = 3
-"""The maximum number of name servers to try, in the parent zone or in the delegation."""
-EXPIRY_GRACE_S = 300.0
-"""The grace period after a signature's expiry, to allow for clock skew."""
 DELEGATED_ELSEWHERE = Kind.DELEGATED_ELSEWHERE
 SIGNATURES_EXPIRED = Kind.SIGNATURES_ENDED
+_TLDS_WITHOUT_REGISTRY = frozenset(
+    {"arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"}
+)
+"""No domain expires below these, although a local resolver may serve them as empty zones."""
 
-SendQueryFn = Callable[[str, Question], Awaitable[DnsResponse | None]]
-"""Sends a query to an address; returns the response, or None if there is none."""
 FindServersFn = Callable[[str], Awaitable[tuple[NameServer, ...]]]
+IsPrivateFn = Callable[[str], Awaitable[bool]]
 
 
-async def query_name_server(address: str, question: Question) -> DnsResponse | None:
-    response = await DnsQueryClient().exchange(NameServer(address), question, QUERY_S_MAX)
-    return None if isinstance(response, QueryFailure) else response
+class _Finding(NamedTuple):
+    """The text of an alert about a zone."""
+
+    message: str
+    next_step: str
+    outdated_name: str = ""
+    """The name for which a withdrawn address was returned, if that is the finding."""
 
 
-class Referral(NamedTuple):
-    """A zone's delegation, as published in its parent zone."""
+@dataclass(slots=True)
+class _Zone:
+    """What this process knows about one zone."""
 
-    hosts: frozenset[str]
-    """The name servers to which the parent delegates the zone."""
-    is_signed: bool
-    """Whether the parent has a DS record, so that validating resolvers require signatures."""
+    name: str
+    records: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
+    """The records of one of its names; empty while they are unknown."""
+    due_mono: float = 0.0
+    findings: dict[Kind, _Finding] = field(default_factory=dict)
+
+
+class _Inconclusive(Exception):
+    """A check can neither confirm nor rule out a problem, so the zone's alerts stay as they are."""
 
 
 class DelegationChecker:
-    """Periodically alerts on zones that are delegated elsewhere or have expired DNSSEC signatures.
+    """Periodically alerts on zones with a wrong delegation or expired DNSSEC signatures.
 
     ``find_servers`` returns the name servers that dnslb verifies for a zone, or raises
-    `NameServersUnknown`.
+    `NameServersUnknown`. ``is_private`` is given if the provider has private zones.
     """
 
     def __init__(
@@ -81,170 +88,187 @@ class DelegationChecker:
         alerts: Alerts,
         clock: Clock,
         *,
-        query: SendQueryFn = query_name_server,
-        name_servers: NameResolver = resolve_name_servers,
-        look_up_addresses: NameResolver = resolve_addresses,
+        verify_timeout_s: float,
+        is_private: IsPrivateFn | None = None,
+        view: PublicView | None = None,
     ) -> None:
         self._find_servers = find_servers
         self._published = published_records
         self._alerts = alerts
         self._clock = clock
-        self._send_query = query
-        self._look_up_name_servers = name_servers
-        self._resolve_ips = look_up_addresses
-        self._firing_alerts: set[tuple[Kind, str]] = set()
+        self._provider_calls_private = is_private
+        self._view = view or PublicView()
+        self._withdrawals = WithdrawalAges(published_records, verify_timeout_s)
+        self._zones: dict[str, _Zone] = {}
+        # Unlike `_zones`, this outlasts a time as a follower.
+        self._once_delegated: set[str] = set()
 
     async def run(self) -> None:
-        """Check every zone periodically until cancelled."""
-        due_by_zone: dict[str, float] = {}
+        """Check every zone periodically, and after each withdrawal, until cancelled."""
+        await trio.sleep(TICK_S)
         while True:
-            await trio.sleep(TICK_S)
-            zones = self._zones_to_check()
-            for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
-                self._set_alert(kind, zone, "", "")
-            for zone, values_by_key in zones.items():
-                if self._clock.now().mono < due_by_zone.get(zone, 0.0):
-                    continue
-                await self._check_zone(zone, values_by_key)
-                # Recheck a zone with an alert sooner, so that the alert resolves soon after the
-                # fix.
-                is_alerting = any(zone == alert_zone for _, alert_zone in self._firing_alerts)
-                due_by_zone[zone] = self._clock.now().mono + (TICK_S if is_alerting else INTERVAL_S)
+            start_mono = self._clock.now().mono
+            end_mono = start_mono + TICK_S
+            self._update_zones()
+            for name in self._withdrawals.update(start_mono) & self._zones.keys():
+                self._zones[name].due_mono = -inf
+            # A round ends with its tick, so that a withdrawal does not wait for hundreds of zones.
+            for zone in sorted(self._zones.values(), key=lambda zone: zone.due_mono):
+                if not zone.due_mono <= self._clock.now().mono < end_mono:
+                    break
+                zone.due_mono = start_mono + await self._check_and_get_interval_s(zone)
                 await trio.sleep(PAUSE_BETWEEN_ZONES_S)
+            await trio.sleep(max(0.0, end_mono - self._clock.now().mono))
 
-    def _zones_to_check(self) -> dict[str, Mapping[RRsetKey, tuple[str, ...]]]:
-        """Return the zones, each with the records of one of its names.
-
-        A zone whose records are unknown for now is included, without them, if it has an alert.
-        """
-        alerting_zones = {zone for _, zone in self._firing_alerts}
-        records_by_zone: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
+    def _update_zones(self) -> None:
+        """Refresh the zones and their records, and clear the alerts of zones that are gone."""
+        earlier = self._zones
+        self._zones = {}
         for name in self._published.names():
-            if (zone_records := self._published.records(name)) is not None:
-                if zone_records[1] and not records_by_zone.get(zone_records[0]):
-                    records_by_zone[zone_records[0]] = zone_records[1]
-            elif (zone := self._published.zone_of(name)) is not None and zone in alerting_zones:
-                records_by_zone.setdefault(zone, {})
-        return records_by_zone
+            if (zone_name := self._published.zone_of(name)) is None:
+                continue
+            if (zone := self._zones.get(zone_name)) is None:
+                zone = self._zones[zone_name] = earlier.pop(zone_name, _Zone(zone_name))
+                zone.records = {}
+            if not zone.records and (zone_records := self._published.records(name)):
+                zone.records = zone_records[1]
+        for zone in earlier.values():
+            for kind in zone.findings:
+                self._alerts.clear(kind, zone.name)
 
-    async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
+    async def _check_and_get_interval_s(self, zone: _Zone) -> float:
+        interval_s = INTERVAL_S
         try:
-            servers = [s for s in await self._find_servers(zone) if not is_loopback(s.address)]
-            referral = await self._fetch_referral(zone) if servers else None
-            if referral is None:
+            await self._check_zone(zone)
+        except (NameServersUnknown, ProviderError, _Inconclusive):
+            # This is normal without internet access, and a provider's error has its own alert.
+            interval_s = RETRY_S
+        # Recheck a zone with an alert sooner, so that the alert resolves soon after the fix.
+        return TICK_S if zone.findings else interval_s
+
+    async def _check_zone(self, zone: _Zone) -> None:
+        try:
+            servers = [s for s in await self._find_servers(zone.name) if not is_loopback(s.address)]
+            if not servers:
                 return
-            foreign_server = await self._find_foreign_server(referral, servers, records)
         except NameServersUnknown:
+            if await self._is_private(zone):
+                return
+            servers = []  # They may be unknown because the domain has expired.
+        referral = await self._view.fetch_referral(zone.name)
+        if not referral.hosts:
+            self._set_alert(zone, DELEGATED_ELSEWHERE, await self._find_expiry(zone, referral))
             return
-        if foreign_server is not None:
-            self._set_alert(
-                DELEGATED_ELSEWHERE,
-                zone,
-                foreign_server
-                and f"{zone} is delegated to {foreign_server}. Clients do not get the records that "
-                "dnslb writes, so failover has no effect",
-                f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
-                "that serves it",
-            )
-        problem = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
-        self._set_alert(
-            SIGNATURES_EXPIRED,
-            zone,
-            problem
-            and f"{problem}, so resolvers that validate DNSSEC cannot resolve any name in {zone}",
-            f"re-sign {zone} on that server, or remove the DS record at the registrar",
+        self._once_delegated.add(zone.name)
+        if not servers:
+            raise _Inconclusive
+        finding = await self._find_expired_signatures(zone, referral, servers)
+        self._set_alert(zone, SIGNATURES_EXPIRED, finding)
+        finding = await self._find_wrong_delegation(zone, referral, servers)
+        self._set_alert(zone, DELEGATED_ELSEWHERE, finding)
+
+    def _set_alert(self, zone: _Zone, kind: Kind, finding: _Finding | None) -> None:
+        if finding is not None:
+            zone.findings[kind] = finding
+            self._alerts.put("warning", kind, zone.name, finding.message, finding.next_step)
+        elif zone.findings.pop(kind, None):
+            self._alerts.clear(kind, zone.name)
+
+    async def _is_private(self, zone: _Zone) -> bool:
+        if self._provider_calls_private is None:
+            return False
+        return await self._provider_calls_private(zone.name)
+
+    async def _find_expiry(self, zone: _Zone, referral: Referral) -> _Finding | None:
+        """Judge a zone that its parent does not delegate, which is normal for a private one."""
+        parent = referral.parent
+        has_registry = "." not in parent and parent not in _TLDS_WITHOUT_REGISTRY
+        is_public = has_registry or zone.name in self._once_delegated
+        if not (referral.is_nxdomain and is_public) or await self._is_private(zone):
+            return None
+        if await self._view.resolver_knows(zone.name, {key.name for key in zone.records}):
+            return None
+        return _Finding(
+            f"the domain of {zone.name} may have expired: the name servers of {parent} and this "
+            "machine's resolver both report that the zone does not exist",
+            f"renew the domain at the registrar, or restore the delegation of {zone.name}",
         )
 
-    def _set_alert(self, kind: Kind, zone: str, message: str, next_step: str) -> None:
-        if message:
-            self._firing_alerts.add((kind, zone))
-            self._alerts.put("warning", kind, zone, message, next_step)
-        elif (kind, zone) in self._firing_alerts:
-            self._firing_alerts.remove((kind, zone))
-            self._alerts.clear(kind, zone)
-
-    async def _fetch_referral(self, zone: str) -> Referral | None:
-        """Return the zone's delegation from the closest parent zone that has name servers.
-
-        Return None if that parent does not delegate the zone or does not respond. Raises
-        `NameServersUnknown`.
-        """
-        parent = zone
-        hosts = tuple[str, ...]()
-        while not hosts and (parent := parent.partition(".")[2]):
-            hosts = await self._look_up_name_servers(parent)
-        _, response = await self._query_until_response(hosts, Question(zone, "NS", dnssec_ok=True))
-        if response is None:
+    async def _find_expired_signatures(
+        self, zone: _Zone, referral: Referral, servers: Sequence[NameServer]
+    ) -> _Finding | None:
+        if not referral.is_signed:
             return None
-        rrsets_by_type = {rrset.rtype: rrset for rrset in _records_at(zone, response)}
-        if NS not in rrsets_by_type:
+        now_wall = self._clock.now().wall
+        if not (problem := await self._view.find_expired_signatures(zone.name, servers, now_wall)):
             return None
-        targets = (decode_name(rdata).lower() for rdata in rrsets_by_type[NS].rdatas)
-        return Referral(frozenset(targets), DS in rrsets_by_type)
+        return _Finding(
+            f"{problem}, so resolvers that validate DNSSEC cannot resolve any name in {zone.name}",
+            f"re-sign {zone.name} on that server, or remove the DS record at the registrar",
+        )
 
-    async def _query_until_response(
-        self, hosts: Iterable[str], question: Question
-    ) -> tuple[str, DnsResponse | None]:
-        """Query the hosts in turn, and return the first one that responds together with its
-        response.
-        """
-        for host in sorted(hosts)[:NAME_SERVERS_TRIED_MAX]:
-            for address in (await self._resolve_ips(host))[:1]:
-                if (response := await self._send_query(address, question)) is not None:
-                    return host, response
-        return "", None
-
-    async def _find_foreign_server(
-        self,
-        referral: Referral,
-        servers: Iterable[NameServer],
-        records: Mapping[RRsetKey, tuple[str, ...]],
-    ) -> str | None:
-        """Describe a delegated name server that serves other records than ours, or return "".
-
-        There is no problem if the delegation includes one of ``servers``, or if this machine's
-        resolver returns our records. Returns None if that cannot be decided without ``records``.
-        """
-        if any((server.name or "").lower() in referral.hosts for server in servers):
-            return ""
-        if not records:
+    async def _find_wrong_delegation(
+        self, zone: _Zone, referral: Referral, servers: Sequence[NameServer]
+    ) -> _Finding | None:
+        if referral.names_any(servers):
             return None
-        key = min(key for key, values in records.items() if values)
-        ips = set(records[key])
-        # The resolver follows a CNAME, and returns the target's addresses.
-        if key.rtype == "CNAME":
-            ips = {address for target in ips for address in await self._resolve_ips(target[:-1])}
-        if not ips.isdisjoint(await self._resolve_ips(key.name)):
-            return ""
-        question = Question(*key)
-        host, response = await self._query_until_response(referral.hosts, question)
-        answer = None if response is None else to_answer(question, response)
-        has_our_records = isinstance(answer, Records) and set(answer.values) == set(records[key])
-        return "" if answer is None or has_our_records else f"{host}, which {answer} for {key}"
+        if finding := await self._find_copy(zone, referral, servers):
+            return finding
+        if not zone.records:
+            raise _Inconclusive
+        key = min(key for key, values in zone.records.items() if values)
+        if await self._view.resolver_returns(key, zone.records[key]):
+            return None
+        host, answer = next(iter((await self._view.delegated_answers(referral, key)).items()))
+        if isinstance(answer, Records) and set(answer.values) == set(zone.records[key]):
+            return None
+        return _delegated_to(zone.name, host, f"{answer} for {key}")
 
-    async def _find_expired_signatures(self, zone: str, servers: Iterable[NameServer]) -> str:
-        """Describe the first server whose DNSSEC signatures have expired, or return "".
+    async def _find_copy(
+        self, zone: _Zone, referral: Referral, servers: Sequence[NameServer]
+    ) -> _Finding | None:
+        """Find out whether the delegated servers have a copy of the zone that misses failovers."""
+        earlier = zone.findings.get(DELEGATED_ELSEWHERE)
+        outdated_name = earlier.outdated_name if earlier else ""
+        withdrawals = self._withdrawals.sample(zone.name, outdated_name)
+        if not (withdrawals or outdated_name) or await self._is_private(zone):
+            return None
+        if await self._view.shares_address(referral, servers):
+            return None
+        if finding := await self._find_withdrawn_address(referral, withdrawals):
+            return finding
+        if not outdated_name or any(entry.name == outdated_name for entry in withdrawals):
+            return None
+        # The address is back in DNS. The copy looks right again, but would miss the next failover.
+        if await self._view.has_current_secondaries(zone.name, referral, servers):
+            return None
+        return earlier
 
-        A server without signatures is ignored, because it may just be showing this machine a
-        different view.
-        """
-        for server in servers:
-            response = await self._send_query(server.address, Question(zone, "SOA", dnssec_ok=True))
-            if response is None or not response.flags & AUTHORITATIVE:
-                continue
-            expiry_times = [
-                # Bytes 8 to 11 of an RRSIG record are the signature's expiry time (RFC 4034 3.1).
-                float(int.from_bytes(rdata[8:12], "big"))
-                for rrset in _records_at(zone, response)
-                if rrset.rtype == RRSIG
-                for rdata in rrset.rdatas
-            ]
-            if expiry_times and max(expiry_times) < self._clock.now().wall - EXPIRY_GRACE_S:
-                return f"the DNSSEC signatures on {server} expired at {to_time(max(expiry_times))}"
-        return ""
+    async def _find_withdrawn_address(
+        self, referral: Referral, withdrawals: Sequence[WithdrawnAddress]
+    ) -> _Finding | None:
+        """Find a withdrawn address that both a delegated server and the resolver return."""
+        by_key = group_by(withdrawals, lambda entry: RRsetKey(entry.name, rtype_of(entry.address)))
+        for key, entries in by_key.items():
+            answers = await self._view.delegated_answers(referral, key)
+            usable = {host: a.values for host, a in answers.items() if isinstance(a, Records)}
+            for entry in entries:
+                hosts = [host for host, values in usable.items() if entry.address in values]
+                if not hosts or not await self._view.resolver_returns(key, [entry.address]):
+                    continue
+                if not self._withdrawals.is_current(entry):
+                    raise _Inconclusive
+                address = entry.address.removesuffix(".")
+                evidence = f"kept returning {address} for {key.name} after its withdrawal"
+                return _delegated_to(entry.zone, hosts[0], evidence, outdated_name=key.name)
+        return None
 
 
-def _records_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
-    """Return the response's records for ``name`` from both the answer and authority sections."""
-    owner = encode_name(name)
-    return (rrset for rrset in (*response.answer, *response.authority) if rrset.owner == owner)
+def _delegated_to(zone: str, host: str, evidence: str, *, outdated_name: str = "") -> _Finding:
+    return _Finding(
+        f"{zone} is delegated to {host}, which {evidence}. Clients do not get the records that "
+        "dnslb writes, so failover has no effect",
+        f"fix the delegation of {zone} at the registrar, or point dnslb at the provider that "
+        "serves it",
+        outdated_name,
+    )

@@ -81,7 +81,9 @@ async def verify_change(
     expected = ExpectedRRset(key, RRset(key, 60, (NEW_IP,)), "plan", now.mono, now.wall)
     verifier.expect_nowait("example.org", {key: expected})
     reports: list[VerificationReport] = []
-    nothing_published = Mock(names=list, watched_names=list, withdrawn_as_down=dict)
+    nothing_published = Mock(
+        names=list, watched_names=list, withdrawn_as_down=dict, withdrawals=list
+    )
     with trio.move_on_after(15):
         await verifier.run(reports.append, nothing_published, Mock())
     return reports[-1]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import WithdrawnAddress
 from tests.verify.harness import NEW_IPS, ZONE
 
 
@@ -16,6 +17,7 @@ class FakePublishedRecords:
             name: {RRsetKey(name, "A"): NEW_IPS} for name in names
         }
         self.withdrawn_by_name: dict[str, set[str]] = {}
+        self.ttl = 60
         # The names whose records are unknown for now.
         self.changing_names: set[str] = set()
         self.mismatched_zones: list[str] = []
@@ -33,6 +35,13 @@ class FakePublishedRecords:
 
     def watched_names(self) -> list[str]:
         return [*self.withdrawn_by_name]
+
+    def withdrawals(self) -> list[WithdrawnAddress]:
+        return [
+            WithdrawnAddress(ZONE, name, address, self.ttl)
+            for name, addresses in self.withdrawn_by_name.items()
+            for address in addresses
+        ]
 
     def report_mismatch(self, zone: str) -> None:
         self.mismatched_zones.append(zone)

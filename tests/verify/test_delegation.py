@@ -16,6 +16,7 @@ from dnslb.verify.delegation import (
     DelegationChecker,
 )
 from dnslb.verify.dns_query import NameServer, Question
+from dnslb.verify.public_view import PublicView
 from tests.fake_clock import FakeClock
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakePublishedRecords
@@ -83,9 +84,8 @@ def fake_delegation(nursery: trio.Nursery) -> FakeDelegation:
         delegation.records,
         delegation.alerts,  # type: ignore[arg-type]
         FakeClock(),
-        query=delegation.query,
-        name_servers=delegation.name_servers,
-        look_up_addresses=delegation.look_up_addresses,
+        verify_timeout_s=60,
+        view=PublicView(delegation.query, delegation.name_servers, delegation.look_up_addresses),
     )
     nursery.start_soon(checker.run)
     return delegation

@@ -52,7 +52,10 @@ def make_verifier(
     watcher = PropagationWatcher(
         finder, client, clock, timeout_s, get_file_serials=get_serials, reload_s=reload_s
     )
-    verifier = DnsVerifier(watcher, client, history, clock, is_quick=not bundle.is_watched)
+    is_private = provider.is_private if isinstance(provider, features.PrivateZones) else None
+    verifier = DnsVerifier(
+        watcher, client, history, clock, is_quick=not bundle.is_watched, is_private=is_private
+    )
     return NameMappingVerifier(verifier, config.provider_name) if config.provider_name else verifier
 
 

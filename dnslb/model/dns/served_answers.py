@@ -14,6 +14,17 @@ class FormerAnswer(NamedTuple):
     cached_until_boot: float
 
 
+class WithdrawnAddress(NamedTuple):
+    """An address that dnslb keeps out of a name, so that no name server should return it."""
+
+    zone: str
+    name: str
+    address: str
+    ttl: int
+    expiry_wall: float = 0.0
+    """Its time in `OwnedRRset.withdrawn`, which tells withdrawals apart; 0 if it has none."""
+
+
 class ServedAnswers(NamedTuple):
     """The result of querying all name servers of a zone for one RRset."""
 

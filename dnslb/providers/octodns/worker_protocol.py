@@ -148,6 +148,7 @@ class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
     zone_id: str = ""
     """See `ZoneHints.zone_id`."""
     unreviewed: UnreviewedVersion | None = None
+    is_private: bool = False
 
 
 class TryEditsResult(msgspec.Struct, frozen=True, tag="Tried"):

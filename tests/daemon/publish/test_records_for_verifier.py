@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.daemon.publish.records_for_verifier import StatusPublishedRecords
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
-from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.records import OldTtl, RRsetKey
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import lease
 from tests.doubles.operations import VERIFIED_ZONE, ep, make_lb_view, make_status
@@ -106,3 +106,20 @@ def test_removed_address_is_watched_but_not_reported_as_down() -> None:
     }
     assert records.records(lb_view.name) == (VERIFIED_ZONE.name, expected_ips_by_key)
     assert (records.watched_names(), records.withdrawn_as_down()) == ([lb_view.name], {})
+
+
+@pytest.mark.parametrize("exception", ["", "proxied", "follower", "other provider", "old TTL"])
+def test_withdrawals_are_the_failed_and_drained_addresses_out_of_dns(exception: str) -> None:
+    key = RRsetKey(WWW_LB.name, "A")
+    zone = replace(VERIFIED_ZONE, proxied_lbs=WWW if exception == "proxied" else OTHER)
+    status = writer_status(
+        replace(WWW_LB, down_since={"192.0.2.2": 0.0}),
+        zones={zone.name: zone},
+        is_writer=exception != "follower",
+        withdrawn_by_rrset={key: (("192.0.2.1", 60.0), ("192.0.2.3", 120.0))},
+        old_ttls={key: OldTtl(until_wall=float("inf"))} if exception == "old TTL" else {},
+    )
+    provider = "other" if exception == "other provider" else ""
+    withdrawals = StatusPublishedRecords(Watchable(status), [].append, provider).withdrawals()
+    expected = [] if exception else ["192.0.2.2", "192.0.2.3"]
+    assert [withdrawal.address for withdrawal in withdrawals] == expected

@@ -11,6 +11,8 @@ from dnslb.providers.octodns.zone_conversion import SpecialRecord
 class AzureAdapter(Adapter):
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
+        classes = type(octodns_provider).__mro__
+        self.is_private = any(cls.__name__ == "AzurePrivateProvider" for cls in classes)
         self._list_all = self.patch_method(octodns_provider, "_zone_records", self._list_rrsets)
         self.skip_zone_creation(octodns_provider, "_check_zone")
         if octodns_provider.SUPPORTS_DYNAMIC:

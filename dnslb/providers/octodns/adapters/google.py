@@ -51,7 +51,8 @@ class GoogleAdapter(Adapter):
         zone_id = self._choose(zone, zones_by_id, hints)
         self.provider._gcloud_zones = {f"{zone}.": zones_by_id[zone_id]}
         public_ids = self._public_ids(zones_by_id)
-        self._ignores_public_zone = bool(public_ids) and zone_id not in public_ids
+        self.is_private = zone_id not in public_ids
+        self._ignores_public_zone = bool(public_ids) and self.is_private
         return zone_id
 
     def add_hidden_details(

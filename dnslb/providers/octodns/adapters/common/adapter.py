@@ -40,6 +40,8 @@ class Adapter:
         """The records that `plain_records` has kept from the class."""
         self.accepts_gap = False
         """Whether the operator accepts that a name has no address during an update."""
+        self.is_private = getattr(octodns_provider, "private", None) is True
+        """Whether the zone is known to be private. Some classes have a setting for that."""
 
     def select_zone(self, zone: str, hints: ZoneHints) -> str:
         """Choose among the zones of this name before a read, and return the id of the chosen one.

@@ -1,0 +1,239 @@
+"""Zones that were copied to another DNS host or have expired, and setups that only look so."""
+
+import pytest
+import trio
+
+from dnslb.errors import NameServersUnknown
+from dnslb.verify.delegation import INTERVAL_S, RETRY_S, TICK_S, DelegationChecker
+from dnslb.verify.dns_query import NameServer
+from dnslb.verify.public_view import PublicView
+from tests.fake_clock import FakeClock
+from tests.providers.alert_recorder import AlertRecorder
+from tests.verify import expected_records
+from tests.verify.harness import NEW_IPS, ZONE
+from tests.verify.responses import make_response
+
+OWN_IP, PARENT_IP, HOST_IP = "10.0.0.1", "10.0.0.8", "10.0.0.9"
+FAILED, FAILED_V6 = "192.0.2.7", "2001:db8::7"
+NAMES = [f"n{index:03}.{ZONE}" for index in range(300)]
+NAME = NAMES[7]
+SUBZONE = f"lb.{ZONE}"
+
+
+class Internet:
+    """A parent zone that delegates to a copy of dnslb's zone, and a resolver that follows it."""
+
+    def __init__(self):
+        self.records = expected_records.FakePublishedRecords(*NAMES)
+        self.alerts = AlertRecorder()
+        self.resolvable_zones = {"org"}
+        self.delegated_host = "ns.host.test"
+        self.host_ip = HOST_IP
+        self.copied_ips = self.resolved_ips = (*NEW_IPS, FAILED, FAILED_V6)
+        self.copied_serial = 1
+        self.silent_ips = ()
+        self.has_resolver = True
+        self.has_known_servers = True
+        self.is_private = False
+        self.queried_names = []
+
+    @property
+    def messages(self):
+        return [message for _, message in self.alerts.alerts_by_key.values()]
+
+    def change(self, changes):
+        for field, value in changes.items():
+            assert hasattr(self, field)
+            setattr(self, field, value)
+
+    def remove_delegation(self):
+        self.delegated_host = ""
+        self.resolved_ips = ()
+
+    async def withdraw(self, address=FAILED):
+        self.records.withdrawn_by_name[NAME] = {address}
+        await trio.sleep(2 * TICK_S + 1)
+
+    async def provider_calls_private(self, zone):
+        return self.is_private
+
+    async def find_servers(self, zone):
+        if not self.has_known_servers:
+            raise NameServersUnknown("no name servers are known")
+        return (NameServer(OWN_IP, name="ns.own.test"),)
+
+    async def name_servers(self, zone):
+        if not self.has_resolver:
+            raise NameServersUnknown("the query timed out")
+        return ("ns.parent.test",) if zone in self.resolvable_zones else ()
+
+    async def addresses(self, host):
+        hosts = {"ns.parent.test": (PARENT_IP,), "ns.host.test": (self.host_ip,)}
+        return hosts.get(host, self.resolved_ips)
+
+    async def query(self, address, question):
+        prefix = f"{question.name}. 60 IN {question.rtype}"
+        if address in self.silent_ips:
+            return None
+        if address == PARENT_IP and not self.delegated_host:
+            return make_response(question, rcode="NXDOMAIN")
+        if address == PARENT_IP:
+            return make_response(question, f"{prefix} {self.delegated_host}.", has_aa_flag=False)
+        if question.rtype == "SOA":
+            serial = 2 if address == OWN_IP else self.copied_serial
+            return make_response(question, f"{prefix} ns host {serial} 1 1 1 1")
+        self.queried_names.append(question.name)
+        ips = (ip for ip in self.copied_ips if (":" in ip) == (question.rtype == "AAAA"))
+        return make_response(question, *(f"{prefix} {ip}" for ip in ips))
+
+
+@pytest.fixture
+def internet(nursery):
+    world = Internet()
+    checker = DelegationChecker(
+        world.find_servers,
+        world.records,
+        world.alerts,
+        FakeClock(),
+        verify_timeout_s=60,
+        is_private=world.provider_calls_private,
+        view=PublicView(world.query, world.name_servers, world.addresses),
+    )
+    nursery.start_soon(checker.run)
+    return world
+
+
+@pytest.mark.parametrize("address", [FAILED, FAILED_V6])
+async def test_withdrawal_reveals_a_copy_of_the_zone(internet, autojump_clock, address):
+    await trio.sleep(5 * TICK_S + 1)
+    assert not internet.messages
+    await internet.withdraw(address)
+    (message,) = internet.messages
+    assert f"to ns.host.test, which kept returning {address} for {NAME} after" in message
+
+
+@pytest.mark.parametrize(("ttl", "wait_s"), [(0, 60), (600, 600)])
+async def test_check_waits_for_the_verify_timeout_and_the_ttl(
+    internet, autojump_clock, ttl, wait_s
+):
+    internet.records.ttl = ttl
+    internet.records.withdrawn_by_name[NAME] = {FAILED}
+    await trio.sleep(TICK_S + wait_s - 1)
+    assert not internet.queried_names
+    await trio.sleep(2)
+    assert internet.messages
+
+
+async def test_failure_of_a_shared_server_costs_one_query(internet, autojump_clock):
+    internet.copied_ips = NEW_IPS
+    internet.records.withdrawn_by_name = {name: {FAILED} for name in NAMES}
+    await trio.sleep(10 * TICK_S)
+    assert len(internet.queried_names) == 1
+
+
+async def test_rechecks_use_the_name_that_revealed_the_copy(internet, autojump_clock):
+    await internet.withdraw()
+    internet.records.withdrawn_by_name[NAMES[0]] = {"192.0.2.99"}
+    await trio.sleep(5 * TICK_S)
+    assert internet.messages
+    assert set(internet.queried_names) == {NAME}
+    internet.copied_ips = NEW_IPS
+    await trio.sleep(TICK_S)
+    assert not internet.messages
+
+
+@pytest.mark.parametrize("fix", [{"delegated_host": "ns.own.test"}, {"copied_serial": 2}])
+async def test_alert_outlasts_the_recovery_of_the_server(internet, autojump_clock, fix):
+    await internet.withdraw()
+    internet.records.withdrawn_by_name.clear()
+    await trio.sleep(5 * TICK_S)
+    assert internet.messages
+    internet.change(fix)
+    await trio.sleep(TICK_S)
+    assert not internet.messages
+
+
+@pytest.mark.parametrize("silent_ip", [PARENT_IP, HOST_IP])
+async def test_unanswered_check_is_retried_and_resolves_nothing(
+    internet, autojump_clock, silent_ip
+):
+    internet.silent_ips = (silent_ip,)
+    await internet.withdraw()
+    internet.silent_ips = ()
+    await trio.sleep(RETRY_S)
+    internet.silent_ips = (silent_ip,)
+    await trio.sleep(RETRY_S)
+    assert internet.messages
+
+
+async def test_address_that_may_be_returning_to_dns_proves_nothing(internet, autojump_clock):
+    internet.records.withdrawn_by_name[NAME] = {FAILED}
+    await trio.sleep(TICK_S + 1)
+    internet.records.changing_names = {NAME}
+    await trio.sleep(RETRY_S)
+    assert not internet.messages
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        pytest.param({"resolved_ips": NEW_IPS}, id="split view"),
+        pytest.param({"copied_ips": NEW_IPS}, id="hidden primary with current secondaries"),
+        pytest.param({"delegated_host": "ns.own.test"}, id="verified server"),
+        pytest.param({"host_ip": OWN_IP}, id="verified server under another name"),
+        pytest.param({"is_private": True}, id="private zone"),
+        pytest.param({"has_resolver": False}, id="no internet access"),
+        pytest.param({"silent_ips": (PARENT_IP, HOST_IP)}, id="only the resolver is reachable"),
+    ],
+)
+async def test_withdrawal_raises_no_alert_in_a_legitimate_setup(internet, autojump_clock, setup):
+    internet.change(setup)
+    await internet.withdraw()
+    assert not internet.messages
+
+
+@pytest.mark.parametrize("has_known_servers", [True, False])
+async def test_expired_domain_warns_until_it_is_renewed(
+    internet, autojump_clock, has_known_servers
+):
+    internet.remove_delegation()
+    internet.has_known_servers = has_known_servers
+    await trio.sleep(TICK_S + 1)
+    (message,) = internet.messages
+    assert f"{ZONE} may have expired" in message
+    internet.change({"delegated_host": "ns.own.test", "has_known_servers": True})
+    await trio.sleep(TICK_S)
+    assert not internet.messages
+
+
+@pytest.mark.parametrize(
+    ("zone", "setup"),
+    [
+        pytest.param(SUBZONE, {"resolvable_zones": {ZONE, "org"}}, id="private subzone"),
+        pytest.param(ZONE, {"is_private": True}, id="private at the provider"),
+        pytest.param(ZONE, {"resolvable_zones": {ZONE, "org"}}, id="resolver has the zone"),
+        pytest.param(ZONE, {"resolved_ips": NEW_IPS}, id="resolver has the name"),
+        pytest.param("lab.test", {"resolvable_zones": {"test"}}, id="reserved domain"),
+        pytest.param(ZONE, {"has_resolver": False}, id="no internet access"),
+        pytest.param(ZONE, {"resolvable_zones": set()}, id="resolver denies everything"),
+        pytest.param(ZONE, {"silent_ips": (PARENT_IP,)}, id="parent is unreachable"),
+    ],
+)
+async def test_undelegated_zone_is_not_called_expired(
+    internet, autojump_clock, monkeypatch, zone, setup
+):
+    monkeypatch.setattr(expected_records, "ZONE", zone)
+    internet.remove_delegation()
+    internet.change(setup)
+    await internet.withdraw()
+    assert not internet.messages
+
+
+async def test_subzone_warns_if_its_delegation_disappears(internet, autojump_clock, monkeypatch):
+    monkeypatch.setattr(expected_records, "ZONE", SUBZONE)
+    internet.resolvable_zones.add(ZONE)
+    await trio.sleep(TICK_S + 1)
+    internet.remove_delegation()
+    await trio.sleep(INTERVAL_S)
+    (message,) = internet.messages
+    assert f"{SUBZONE} may have expired: the name servers of {ZONE} and" in message
