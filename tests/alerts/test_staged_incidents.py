@@ -34,7 +34,7 @@ class NotifyingController:
         sim.wait(70)
         self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
         self.failover_detector = FailoverDetector()
-        self.failover_batch = FailoverBatch()
+        self.failover_batch = FailoverBatch(is_for_program=True)
         self.failover_payloads = []
 
     def collect_incidents(self, seconds, should_deliver=True):
@@ -60,16 +60,16 @@ class NotifyingController:
         return [f"{message.state} {message.incident.title}" for message in notifications]
 
     def watch(self, seconds):
-        """Return the text of each message about failovers within ``seconds``."""
+        """Return the summary of each message about failovers within ``seconds``."""
         messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
             for failover in self.failover_detector.observe(self.sim.status):
                 self.failover_batch.add(failover)
             self.sim.wait(1)
-            if notification := self.failover_batch.due_message(self.sim.now):
+            if notification := self.failover_batch.due_message(self.sim.now, self.sim.status, ()):
                 self.failover_payloads.append(build_payload(notification, "one", 0.0))
-                messages.append(self.failover_payloads[-1]["text"])
+                messages.append(self.failover_payloads[-1]["summary"])
                 self.failover_batch.finish_message(self.sim.now)
         return messages
 
@@ -512,9 +512,9 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
     assert notifier.watch(10) == []
     notifier.sim.vote_all({A: "down"})
-    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A}"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A}"]
     assert [
         (event["state"], event["severity"], event["title"]) for event in notifier.failover_payloads
     ] == [
@@ -535,9 +535,9 @@ def test_many_failovers_share_one_message():
     )
     notifier.watch(1)
     notifier.sim.vote_all({A: "down"})
-    (text,) = notifier.watch(2 * MESSAGE_INTERVAL_S_MIN)
-    title_line, *change_lines, last_line = text.splitlines()
-    assert title_line == "failover (n00.example.org and other names): 30 DNS changes [one]"
+    (summary,) = notifier.watch(2 * MESSAGE_INTERVAL_S_MIN)
+    _, *change_lines, last_line = notifier.failover_payloads[0]["text"].splitlines()
+    assert summary == "failover (n00.example.org and other names): 30 DNS changes"
     assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
 
 
@@ -557,7 +557,7 @@ def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
     follower.feed(LeaseChanged(follower.make_lease(term=2)))
     assert notifier.watch(15) == []
     follower.vote_all({A: "up"})
-    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A}"]
 
 
 @pytest.mark.parametrize("disturbance", ["lease lapses", "clock steps back"])
@@ -571,7 +571,7 @@ def test_own_failover_is_reported_whatever_the_lease_and_the_clock_do(disturbanc
     sim.wait(2)
     if disturbance == "lease lapses":
         sim.feed(LeaseChanged(None))
-    assert notifier.watch(10) == [f"failover of {WWW} A: withdrew {A} [one]"]
+    assert notifier.watch(10) == [f"failover of {WWW} A: withdrew {A}"]
 
 
 def test_failover_before_its_messages_were_enabled_is_not_reported():

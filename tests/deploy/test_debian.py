@@ -287,7 +287,7 @@ systemctl daemon-reload && systemctl enable --now dnslb
 
         wait_for(lambda: "2 of 2 up" in host.run("dnslbctl status"))
         host.run(f"systemctl stop web-{IP_B}")
-        wait_for_chats("failover of")
+        wait_for_chats("failover: ")
         assert services.texts("PagerDuty") == []
         host.run(f"systemctl stop web-{IP_A}")
         wait_for_chats("critical: outage")
@@ -301,7 +301,7 @@ systemctl daemon-reload && systemctl enable --now dnslb
 
         wait_for(lambda: any(text.startswith("resolved: outage") for text in mail_subjects()))
         # The second failover withdraws the address that was in DNS as a last resort.
-        counts = {"failover of": 2, "critical": 1, "warning: notification": 1, "resolved: out": 1}
+        counts = {"failover: ": 2, "critical": 1, "warning: notification": 1, "resolved: out": 1}
         for texts in (mail_subjects(), *map(services.texts, CHATS)):
             assert {s: sum(text.startswith(s) for text in texts) for s in counts} == counts, texts
         assert "kind: outage" in "".join(services.texts("Slack"))

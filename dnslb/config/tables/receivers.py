@@ -38,6 +38,11 @@ class Receiver:
         return f"receiver {self.position} ({self.service})" if self.position else self.service
 
     @property
+    def is_program(self) -> bool:
+        """Whether it is a command or the webhook, which get JSON."""
+        return bool(self.command) or not self.position
+
+    @property
     def destination(self) -> object:
         """What identifies it across reloads, even if it moves or its secret file is rotated."""
         return self.command if self.url is None else self.url.file or self.url

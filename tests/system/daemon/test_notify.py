@@ -73,7 +73,10 @@ def test_failover_is_notified_on_request_under_the_installations_name(tmp_path: 
         instance.endpoints[0].down()
         instance.wait(output_file.exists)
         text = json.loads(output_file.read_text())["text"]
-        assert text == "failover of www.example.org A: withdrew 192.0.2.1 [eu]"
+        headline, change = text.splitlines()
+        assert headline.startswith("failover: 192.0.2.1 failed (")
+        assert headline.endswith("withdrawn from www.example.org; 1 address remains [eu]")
+        assert change == "failover of www.example.org A: withdrew 192.0.2.1"
     finally:
         instance.close()
 
