@@ -34,7 +34,7 @@ def steered_messages(status: Status, views: Iterable[SteeredView]) -> list[messa
 
 
 def _pool_message(steered: SteeredName, pool: Pool, lookup: PoolLookup) -> messages.SteeredPool:
-    is_read = any(lb.published is not None for lb in lookup.loadbalancers(pool.name))
+    is_read = lookup.is_read(pool.name)
     return {
         "name": pool.name,
         "weight": pool.weight,

@@ -2,7 +2,8 @@
 
 Usually, what the pools have at the provider explains them, and two queries suffice. Otherwise the
 server may merely be ahead or behind. The name is then queried again, between two queries for each
-pool at the same server, so that a pool's change cannot look like a fault.
+pool at the same server, so that a pool's change cannot look like a fault. A CNAME to a pool
+costs one more query, which follows it at the same server.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import trio
 
 from dnslb.api.text import join_limited
 from dnslb.model.balancers.loadbalancer import rtype_of
-from dnslb.model.cname import ADDRESS_RTYPES
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.steering import ServerFinding, SteeringProbe
 from dnslb.verify.dns_query import (
     Answer,
@@ -71,7 +72,41 @@ async def _check(client: DnsQueryClient, server: NameServer, probe: SteeringProb
         return ServerFinding("wrong", f"{server} {problem}", ttl)
     if not records:
         return ServerFinding("unknown", f"{server} has no addresses for {name} or its pools")
+    targets = {
+        Question(answer.cname.lower(), rtype)
+        for rtype, answer in samples
+        if isinstance(answer, Records) and answer.cname and _points_to_pool(answer, probe)
+    }
+    for target in sorted(targets):
+        if problem := await _follow_cname(client, server, probe, target):
+            return ServerFinding("wrong", f"{server} {problem}", ttl)
+    used_names = {pool.name for pool in probe.steered.used_pools}
+    if unused_names := {target.name for target in targets} - used_names:
+        problem = f"{server} still sends clients to {min(unused_names)}, which should get none"
+        return ServerFinding("outdated", problem, ttl)
     return ServerFinding("explained", address_ttl=ttl)
+
+
+async def _follow_cname(
+    client: DnsQueryClient, server: NameServer, probe: SteeringProbe, target: Question
+) -> str | None:
+    """Return the problem if the server lacks records of a type that the pool publishes.
+
+    Whether they are up to date is left to the verification of the pool itself.
+    """
+    rtypes = set(map(rtype_of, probe.published_by_pool[target.name]))
+    rtype = CNAME if CNAME in rtypes else target.rtype
+    if rtype not in rtypes or (target.name, rtype) in probe.unsettled_rrsets:
+        return None
+    answer = await _query(client, server, target)
+    cname_text = f"returns a CNAME from {probe.steered.name} to its pool {target.name}"
+    if isinstance(answer, Records):
+        return None if _values(answer) else f"{cname_text}, but none of the pool's {rtype} records"
+    if answer.rcode in _OTHER_ZONE_RCODES:
+        return None
+    if not answer.not_serving:
+        raise _NoEvidence(target.name, answer)
+    return f"{cname_text}, but {answer} for the pool"
 
 
 async def _sample(client: DnsQueryClient, server: NameServer, name: str, count: int) -> _Samples:

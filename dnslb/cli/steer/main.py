@@ -24,6 +24,7 @@ from dnslb.cli.framework.provider_access import (
 from dnslb.cli.steer.plan import SteeringPlan, Target, make_plan, open_zone
 from dnslb.cli.steer.preconditions import check_apply, check_undo
 from dnslb.cli.steer.trial import try_record
+from dnslb.cli.steer.write_report import reporting_write
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, ProviderError
@@ -142,6 +143,13 @@ async def _write(
     zone = open_zone(bundle, shown.zone)
     if action == "apply" and zone.needs_trial:
         await try_record(target, shown, bundle)
+    async with reporting_write(target, shown, clock):
+        await _replace_if_unchanged(target, action, shown, bundle)
+
+
+async def _replace_if_unchanged(
+    target: Target, action: str, shown: SteeringPlan, bundle: ProviderBundle
+) -> None:
     # The prompt and the trial may have taken minutes.
     plan = await make_plan(target, bundle, is_undo=action == "undo")
     if set(plan.before) != set(shown.before) or set(plan.after.records) != set(shown.after.records):
@@ -150,7 +158,7 @@ async def _write(
     if plan.before:
         print(f"Saved the previous records in {_save_records(target, plan)}", flush=True)
     try:
-        await zone.replace(plan.before, plan.after.records)
+        await open_zone(bundle, plan.zone).replace(plan.before, plan.after.records)
     except ProviderError as error:
         raise DnslbError(f"{error}; dnslb steer plan shows the current records") from error
 

@@ -11,6 +11,7 @@ from dnslb.daemon.commands.affected_records import Record
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.names import plain_name, qualify_name
+from dnslb.model.state.steered_facts import SteeredFacts
 from dnslb.model.steering import SteeredView
 from dnslb.model.views.status import Status
 from dnslb.model.views.steered_pools import PoolLookup
@@ -41,17 +42,32 @@ def steered_ttl(
     status: Status, record: Record, answers_by_key: Mapping[RRsetKey, ServedAnswers]
 ) -> int:
     """Return for how long resolvers may cache a pool's address under a steered name; else 0."""
-    ttls = [view.address_ttl for view in _views_using(status, [record.name])]
+    ttls = []
+    for view in _views_using(status, [record.name]):
+        stored = status.steered_facts.get(view.steered.name, SteeredFacts())
+        ttls += (view.address_ttl, stored.address_ttl)
     # The wait's own queries count too, because a new leader may not have checked the name yet.
     keys = (steered.key for steered in steered_records(status, [record]))
     ttls += (answers_by_key[key].ttl or 0 for key in keys if key in answers_by_key)
     return max(ttls, default=0)
 
 
+def replaced_record_expiries(status: Status, record: Record) -> Iterator[float]:
+    """Yield until when resolvers may have the address from records that ``steer`` has replaced."""
+    for name, facts in status.steered_facts.items():
+        for replaced in facts.replaced:
+            names = [name, *replaced.pools]
+            if view := status.steered.get(name):
+                names += view.steered.pool_names
+            may_have_address = not replaced.addresses or record.address in replaced.addresses
+            if may_have_address and plain_name(record.name) in names:
+                yield replaced.until_wall
+
+
 def unverified_steering_notes(status: Status, lb_names: Iterable[str]) -> Iterator[str]:
     """Yield a line for each steered name of these pools whose TTL may be unknown."""
     for view in _views_using(status, lb_names):
-        if view.state != "verified":
+        if view.state != "verified" and not view.is_answering:
             yield (
                 f"the steered name {view.steered.name} is not verified, so dnslb may not have "
                 f"waited for its own TTL: {view.sentence}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.steering import SteeredName
 from dnslb.model.views.status import LoadBalancerView, Status, ZoneView
@@ -24,6 +25,19 @@ class PoolLookup:
     def published(self, pool: str) -> frozenset[str]:
         """Return the values that a pool is known to have at any provider."""
         return frozenset(value for lb in self.loadbalancers(pool) for value in lb.published or ())
+
+    def is_read(self, pool: str) -> bool:
+        """Return whether a pool's records are known at any provider."""
+        return any(lb.published is not None for lb in self.loadbalancers(pool))
+
+    def published_rtypes(self, pool: str, zone: str | None = None) -> set[str]:
+        """Return the record types that a pool has at any provider, or in one provider's zone."""
+        lbs = (lb for lb in self.loadbalancers(pool) if zone in (None, lb.zone))
+        return {rtype_of(value) for lb in lbs for value in lb.published or ()}
+
+    def is_released(self, name: str) -> bool:
+        """Return whether dnslb still tracks the records of a former load balancer of this name."""
+        return any(spelling in self._status.released_names for spelling in self._spellings(name))
 
     def zones_to_query(self, steered: SteeredName) -> list[ZoneView]:
         """Return each provider's copy of the zone whose name servers should have a steered name.

@@ -84,3 +84,10 @@ def test_plan_shows_what_the_name_would_lose_and_the_warnings_about_its_pools(aw
     assert "would no longer get: 2001:db8::1\n" in output
     assert "would no longer use: the Route 53 health check h1\n" in output
     assert f'add host-header = "{WWW}" to [lb."{FRA}"]' in output
+
+
+def test_apply_says_until_when_drains_are_unsafe_if_it_cannot_notify_the_daemon(aws, capsys):
+    assert steer("apply", "--yes") == 0
+    output = capsys.readouterr().out
+    assert "may cache the previous records (TTL 3600)" in output
+    assert f"warning: drains of {FRA_IP} are unsafe until 2" in output

@@ -43,3 +43,15 @@ def test_long_record_is_split_into_short_strings_only_at_spaces():
     assert max(map(len, strings)) <= 255
     assert "".join(strings).split() == " ".join(strings).split()
     assert set(lua.quoted_strings(content)) == {*networks, "a", "b"}
+
+
+def test_features_name_health_checks_and_unknown_functions():
+    content = """A ";if(country('DE')) then return ifportup(80, a) end return pickclosest{b}" """
+    assert lua.features(content) == (
+        "routing by location",
+        "PowerDNS's own health checks",
+        "the Lua function pickclosest",
+    )
+    assert lua.features(lua.address_content(SteeredName("www", (Pool("fra", 1),)), "A")) == (
+        "weighted routing",
+    )

@@ -134,6 +134,9 @@ class SteeringHarness(DaemonHarness):
     def steered(self) -> dict[str, Any]:
         return {entry["name"]: entry for entry in self.json("status").get("steered", ())}
 
+    def wait_sentence(self, text: str, name: str = WWW) -> None:
+        self.wait(lambda: text in self.steered().get(name, {}).get("sentence", ""))
+
     def wait_state(self, state: str) -> None:
         self.wait(lambda: {entry["state"] for entry in self.steered().values()} == {state})
 

@@ -127,11 +127,29 @@ def test_canary_keeps_its_share_through_a_site_failure_and_can_be_shifted(
     assert percentages(server.port, name) == pytest.approx({IAD_IP: 90, NEW_IP: 10}, abs=5)
     assert "up to date" in harness.steer("plan", "--check")
 
-    harness.write(POOLS, canary.replace("90", "0"))
+    harness.reload(POOLS, canary.replace("90", "0"))
+    harness.wait_sentence("not applied", name)
     assert "newly get: none" in harness.steer("plan", "--check", exit_code=1)
     harness.steer("apply", "--yes")
     assert percentages(server.port, name, 100) == {NEW_IP: 100}
+    harness.wait_state("verified")
     assert "broken steering record" not in harness.log
+
+
+def test_drain_waits_for_the_replaced_ttl_after_a_restart(
+    harness: SteeringHarness, start_powerdns: StartPdns
+) -> None:
+    server = start_powerdns("4.7")
+    server.change(ZONE, make_api_rrset(WWW, "A", FRA_IP, ttl=3600))
+    harness.start_with(powerdns_toml(server), POOLS)
+    harness.write(POOLS, CANARY)
+    assert "'dnslbctl drain --wait' waits until then" in harness.steer("apply", "--yes")
+    assert harness.stop() == 0
+    harness.start()
+    harness.wait_state("verified")
+    result = harness.ctl("drain", FRA_IP, "--reason", "test", "--wait", "--timeout", "3000")
+    assert "resolvers may cache the address" in result.stdout + result.stderr
+    assert result.returncode != 0
 
 
 @pytest.mark.long
@@ -202,7 +220,7 @@ def test_moving_from_plain_to_steered_and_back_gives_no_bad_answer(
         harness.write(POOLS, canary)
         assert "still manages" in harness.steer("apply", "--yes", exit_code=1)
         harness.reload()
-        harness.wait_state("verified")
+        harness.wait_sentence("not applied", name)
         output = harness.steer("apply", "--yes")
         (saved,) = harness.directory.glob("*.replaced-*")
         assert saved.read_text() == f"{name}. 60 IN A {FRA_IP}\n{name}. 60 IN A {NEW_IP}\n"

@@ -91,7 +91,9 @@ def test_each_policy_replaces_the_previous_records_in_one_batch(
     harness.reload(tables, f'[lb."{WWW}"]\nendpoints = ["http://{FRA_IP}/healthz"]')
     harness.wait(lambda: "run dnslb steer undo" in json.dumps(harness.json("status")))
     harness.reload(tables)
-    harness.wait(lambda: "verify-servers is off" in harness.ctl("why", "www").stdout)
+    harness.wait_sentence("not applied")
+    harness.reload(tables.replace("us-middle-1", "us-east-1"))
+    harness.wait_sentence("verify-servers is off")
     harness.steer("undo", WWW, "--yes")
     assert aws.rrsets()[WWW, "A"] == (60, [FRA_IP, IAD_IP])
     assert aws.rrsets()[WWW, "TXT"] == (60, ['"kept"'])
@@ -104,6 +106,7 @@ def test_pool_cannot_be_deleted_while_an_alias_points_to_it(
     harness.write(POOLS, CANARY)
     harness.steer("apply", "--yes")
     harness.reload(FRA_POOL, WITHOUT_CANARY)
+    harness.wait_sentence("not applied")
     assert f"run dnslb steer apply {WWW} " in harness.refused_deletion(NEW_POOL_NAME)
     assert aws.rrsets()[NEW_POOL_NAME, "A"] == (60, [NEW_IP])
     harness.steer("apply", "--yes")
@@ -122,6 +125,8 @@ def test_alias_to_a_failed_address_family_blocks_no_failover(
     harness.write(pools, CANARY)
     assert f"new.pool.{ZONE} has no AAAA records" in harness.steer("apply", "--yes")
     assert routes(aws, "Weight", "AAAA") == [("fra", 90)]
+    harness.reload()
+    harness.wait_sentence(f"{NEW_POOL_NAME} publishes no IPv6 address")
     aws.protects_alias_targets = protects_targets
     harness.endpoints[0].down()
     harness.wait(lambda: aws.rrsets().get((f"fra.pool.{ZONE}", "A")) == (60, [IAD_IP]))

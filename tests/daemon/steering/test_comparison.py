@@ -1,0 +1,180 @@
+"""A steered name is verified only while clients are split as its table says."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_kinds import Kind
+from dnslb.model.steering import Pool, SteeredName
+from dnslb.providers.common.call_order import JobRank, Turn
+from dnslb.providers.powerdns import lua
+from dnslb.verify.dns_query import Records
+from tests.daemon.steering.watch_rig import (
+    FRA,
+    FRA_IP,
+    NEW,
+    NEW_IP,
+    STEERED,
+    TO_POOL,
+    WWW,
+    WatchRig,
+    rig,
+)
+
+__all__ = ["rig"]
+
+NO_CANARY = SteeredName(WWW, (Pool(FRA, 90), Pool(NEW, 0)))
+
+
+@pytest.mark.slow
+async def test_unapplied_weight_is_unverified_and_later_a_warning(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    assert await rig.serve(TO_POOL) == "verified"
+    rig.watch.reconfigure([NO_CANARY])
+    assert rig.watch.views[WWW].state == "unverified"
+    assert await rig.serve(TO_POOL, 290) == "unverified"
+    for text in ("not applied", "steer apply", "reload"):
+        assert text in rig.watch.views[WWW].sentence
+    assert rig.alert_times == []
+    rig.watch.reconfigure([NO_CANARY])
+    await rig.serve(TO_POOL)
+    assert "not applied" in rig.alert_text("warning")
+    assert not rig.keeps_incident_open(Kind.STEERING)
+    rig.provider.contents = [lua.cname_content(NO_CANARY)]
+    assert await rig.serve(TO_POOL, 61) == "verified"
+    assert not rig.alert_text("warning")
+    assert not rig.keeps_incident_open(Kind.STEERING_DIFFERS)
+
+
+@pytest.mark.slow
+async def test_equal_record_is_read_rarely_and_an_edit_is_found(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    await rig.serve(TO_POOL)
+    rig.provider.contents = [lua.cname_content(NO_CANARY)]
+    assert await rig.serve(TO_POOL, 600) == "unverified"
+    assert rig.provider.read_count == 2
+
+
+@pytest.mark.parametrize(("steered", "state"), [(STEERED, "verified"), (NO_CANARY, "unverified")])
+async def test_failed_read_changes_nothing(
+    autojump_clock: MockClock, rig: WatchRig, steered: SteeredName, state: str
+) -> None:
+    rig.watch.reconfigure([steered])
+    assert await rig.serve(TO_POOL) == state
+    view = rig.watch.views[WWW]
+    rig.provider.is_down = True
+    rig.watch.reconfigure([steered])
+    await rig.serve(TO_POOL, 30)
+    assert rig.provider.read_count > 1
+    assert rig.watch.views[WWW] == view
+
+
+async def test_unread_record_is_neither_verified_nor_resolved(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.provider.is_down = True
+    assert await rig.serve(TO_POOL) == "unverified"
+    assert "the API is down" in rig.watch.views[WWW].sentence
+    assert rig.keeps_incident_open(Kind.STEERING_DIFFERS)
+
+
+async def test_read_that_predates_a_reload_is_discarded(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.provider.latency_s = 10
+    await trio.sleep(5)
+    rig.watch.reconfigure([NO_CANARY])
+    assert await rig.serve(TO_POOL, 8) == "unverified"
+
+
+async def test_read_waits_for_a_failover(autojump_clock: MockClock, rig: WatchRig) -> None:
+    turn = Turn(rig.queue)
+    rig.queue.rerank(turn, JobRank.FAILOVER)
+    async with rig.queue.acquire_slot(turn):
+        await trio.sleep(3)
+        assert rig.provider.read_count == 0
+    assert await rig.serve(TO_POOL) == "verified"
+
+
+async def test_follower_reads_nothing_and_compares_again_as_the_leader(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    await rig.serve(TO_POOL)
+    rig.status.set(replace(rig.status.value, is_writer=False))
+    await rig.serve(TO_POOL)
+    assert rig.provider.read_count == 1
+    rig.provider.contents = [lua.cname_content(NO_CANARY)]
+    rig.status.set(replace(rig.status.value, is_writer=True))
+    assert await rig.serve(TO_POOL) == "unverified"
+
+
+async def test_server_that_still_uses_a_pool_without_a_share_is_not_verified(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.provider.contents = [lua.cname_content(NO_CANARY)]
+    rig.watch.reconfigure([NO_CANARY])
+    assert await rig.serve(Records(ttl=60, cname=NEW)) == "unverified"
+    assert f"still sends clients to {NEW}" in rig.watch.views[WWW].sentence
+
+
+async def test_missing_family_warns_while_it_moves_a_share(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.provider.contents = [lua.address_content(STEERED, rtype) for rtype in ("A", "AAAA")]
+    rig.publish("new", NEW_IP, "2001:db8::2")
+    assert await rig.serve(Records((FRA_IP,), 60)) == "unverified"
+    assert f"{FRA} publishes no IPv6 address" in rig.alert_text("warning")
+    rig.publish("new", NEW_IP)
+    assert await rig.serve(Records((FRA_IP,), 60)) == "verified"
+    assert not rig.alert_text("warning")
+
+
+@pytest.mark.slow
+async def test_new_name_is_not_applied_and_pages_nobody(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.query_only_second_server()
+    rig.provider.contents = []
+    assert await rig.serve(Records(), 310) == "unverified"
+    assert "not applied" in rig.alert_text("warning")
+    rig.open_alerts.add(AlertKey(Kind.STEERING_DIFFERS, WWW))
+    rig.restart()
+    assert await rig.serve(Records(), 30) == "unverified"
+
+
+@pytest.mark.parametrize(
+    "evidence", ["answered", "managed", "released", "incident", "record", "unread", "watched"]
+)
+async def test_name_that_may_have_been_in_service_pages(
+    autojump_clock: MockClock, rig: WatchRig, evidence: str
+) -> None:
+    rig.query_only_second_server()
+    rig.provider.contents = []
+    status = rig.status.value
+    match evidence:
+        case "answered":
+            await rig.serve(TO_POOL)
+            rig.restart()
+        case "managed":
+            rig.publish("www")
+            await rig.serve(Records())
+            rig.status.set(status)
+            rig.restart()
+        case "released":
+            rig.status.set(replace(status, released_names=(WWW,)))
+        case "incident":
+            rig.open_alerts.add(AlertKey(Kind.STEERING, WWW))
+        case "record":
+            rig.provider.contents = ['A "broken("']
+        case "unread":
+            rig.provider.is_down = True
+        case "watched":
+            rig.watch.reconfigure([SteeredName(WWW, (Pool(FRA),))])
+    assert await rig.serve(Records(), 21) == "broken"
