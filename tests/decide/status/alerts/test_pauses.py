@@ -4,7 +4,7 @@ import pytest
 
 from dnslb.alerts.problems import problems_by_key
 from dnslb.alerts.recovery import may_still_be_true
-from tests.decide.controller_sim import make_balancer
+from tests.decide.controller_sim import ControllerSim, make_balancer
 from tests.decide.status.alerts.outage_setup import API, WWW, fail_endpoints, healthy_sim
 
 A, B, A6, B6 = "192.0.2.1", "192.0.2.2", "2001:db8::1", "2001:db8::2"
@@ -38,7 +38,7 @@ def test_pause_warns_until_the_failed_address_recovers(scope):
 
 
 def test_one_warning_covers_all_names_of_a_dual_stack_server():
-    endpoints = (A, B, f"[{A6}]", f"[{B6}]")
+    endpoints = (A, B, A6, B6)
     sim = healthy_sim(*(make_balancer(f"n{i}.example.org", *endpoints) for i in range(5)))
     assert sim.command("pause").ok
     fail_endpoints(sim, B, B6)
@@ -70,7 +70,7 @@ def test_server_that_is_drained_and_stopped_during_a_pause_is_reported():
 def test_warning_returns_after_a_restart():
     sim = paused_sim()
     fail_endpoints(sim, B)
-    sim.restart()
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
     sim.vote_all({A: "up", B: "down"})
     sim.wait(30)
     assert pause_alert(sim).facts.failed == (B,)
