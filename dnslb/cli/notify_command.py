@@ -7,6 +7,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
+from dnslb.advice.heartbeat import NO_HEARTBEAT_NOTE
 from dnslb.api.alert_kinds import Kind
 from dnslb.cli.framework.help_pages import NOTIFY_TEST_PAGE
 from dnslb.cli.framework.provider_access import load_required_config
@@ -51,6 +52,8 @@ def run(argv: Sequence[str]) -> int:
                 f"heartbeat sent to {notify_config.heartbeat_description}, which now expects "
                 "regular heartbeats; keep dnslb running, or it may raise an alert"
             )
+    elif config.election == "singleton":
+        print(f"dnslb: note: {NO_HEARTBEAT_NOTE}", file=sys.stderr)
     if failures:
         for reason in failures[:-1]:
             print(f"dnslb: notify test: {reason}", file=sys.stderr)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -24,9 +25,9 @@ command = "sh {directory}/script"
 """
 
 
-def run_notify_test(directory, script):
+def run_notify_test(directory, script, setting=""):
     config_file = directory / "dnslb.toml"
-    config_file.write_text(CONFIG.format(directory=directory))
+    config_file.write_text(CONFIG.format(directory=directory) + setting)
     (directory / "script").write_text(script)
     return notify_command.run(["test", "--config", str(config_file)])
 
@@ -37,6 +38,16 @@ def test_alert_is_followed_by_its_resolution(tmp_path):
     alert, resolution = map(json.loads, received.read_text().splitlines())
     assert (alert["state"], resolution["state"]) == ("firing", "resolved")
     assert alert["id"] == resolution["id"]
+
+
+@pytest.mark.parametrize("has_heartbeat", [False, True])
+def test_single_instance_without_heartbeat_gets_a_note(
+    tmp_path, monkeypatch, capsys, has_heartbeat
+):
+    monkeypatch.setattr(notify_command, "_send_heartbeat", AsyncMock(return_value=None))
+    setting = 'heartbeat = "http://127.0.0.1:9/ping"' if has_heartbeat else ""
+    assert run_notify_test(tmp_path, "cat >/dev/null", setting) == 0
+    assert ("nobody is notified" in capsys.readouterr().err) != has_heartbeat
 
 
 def test_failed_delivery_is_an_error(tmp_path):

@@ -53,6 +53,9 @@ class Finding(NamedTuple):
 def findings_of(survey: SurveyedName) -> list[Finding]:
     """Return the findings for a name. The first is a summary, which contains the name."""
     web_result = survey.web
+    if survey.follows:
+        summary = f"{survey.name} is an alias that follows {survey.follows}"
+        return [Finding("", f"{summary}, so it needs no load balancer of its own")]
     if problem := _unchecked_reason(survey):
         return [Finding("warning", problem)]
     if survey.target is not None:
@@ -97,8 +100,8 @@ def print_findings(surveys: Sequence[SurveyedName]) -> None:
 
 
 def print_skipped_names(surveys: Sequence[SurveyedName]) -> None:
-    """Warn about the names that got no load balancer, since the exit code does not show them."""
-    if skipped := [survey for survey in surveys if not survey.has_endpoints]:
+    """Warn about the names that get no failover, since the exit code does not show them."""
+    if skipped := [survey for survey in surveys if not (survey.has_endpoints or survey.follows)]:
         summary = f"skipped {len(skipped)} of {plural(len(surveys), 'name')}"
         lines = [f"warning: {summary}, for which this configuration provides NO FAILOVER:"]
         _print_lines([*lines, *(f"  {_unchecked_reason(survey)}" for survey in skipped)])
@@ -139,6 +142,8 @@ def _unchecked_reason(survey: SurveyedName) -> str:
             f"{name} is a CNAME for {records.cname}, but the check {survey.target.url} "
             f"failed ({survey.target.failure}): enter a health check URL that works for this target"
         )
+    if survey.is_target_requested:
+        return f"{name} is an alias for {records.cname}, which has no working load balancer either"
     if records.cname and records.blocker:
         return f"{name} is an alias for {records.cname} and cannot fail over: {records.blocker}"
     if records.cname:

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from dnslb.advice.heartbeat import NO_HEARTBEAT_NOTE
 from dnslb.api.text import join_limited
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
@@ -46,6 +47,7 @@ from dnslb.cli.init.survey import (
     RequestedName,
     SurveyedName,
     choose_service_checks,
+    link_aliases,
     look_up_names,
     probe_names,
 )
@@ -92,6 +94,7 @@ def run(argv: Sequence[str]) -> int:
     if all(survey.records.cname and not survey.target for survey in surveys):
         raise DnslbError("; ".join(map(describe_findings, surveys)))
     surveys = run_async(partial(choose_service_checks, surveys))
+    surveys = link_aliases(surveys)
     text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, receivers, path)
     _require_complete_config(surveys)
     exit_code = _run_plan(text, path)
@@ -102,6 +105,7 @@ def run(argv: Sequence[str]) -> int:
         _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
     else:
         _print_to_stderr(f"warning: {other_owner_warning(owned_survey)}", TEST_STEP)
+    _print_to_stderr(f"note: {NO_HEARTBEAT_NOTE}")
     print_skipped_names(surveys)
     return exit_code
 

@@ -20,6 +20,9 @@ from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR
 LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl
 _EXAMPLE_RECEIVER = "mailtos://USER:PASSWORD@example.org?smtp=mail.example.org&to=ops@example.org"
+_EXAMPLE_HEARTBEAT = (
+    '# heartbeat = "https://hc-ping.com/UUID"  # without it, nobody is notified if this host fails'
+)
 
 
 def render_config(
@@ -74,7 +77,9 @@ def _notify_lines(receivers: Sequence[ReceiverEntry]) -> list[str]:
         f"to = [{', '.join(entry.as_toml() for entry in entries)}]",
         "failovers = true  # also report each server that leaves DNS or returns to it",
     ]
-    return lines if receivers else [f"# {line}" for line in lines]
+    if not receivers:
+        lines = [f"# {line}" for line in lines]
+    return [*lines, _EXAMPLE_HEARTBEAT]
 
 
 def _ttl_note(ttl: int, service: HostedDnsService | None) -> str:

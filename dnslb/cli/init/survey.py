@@ -68,6 +68,10 @@ class SurveyedName:
     """
     target: TargetCheck | None = None
     """The check of the CNAME's target; None unless the name becomes a CNAME load balancer."""
+    follows: str = ""
+    """For an alias, the load balancer in the same configuration that it leads to, if any."""
+    is_target_requested: bool = False
+    """For an alias, whether its target was given to ``dnslb init`` too."""
 
     @property
     def service_check(self) -> ServiceCheck:
@@ -215,3 +219,28 @@ async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedN
             if site.port and site.records.addresses:
                 nursery.start_soon(choose_for_site, index, site)
     return updated_sites
+
+
+def link_aliases(surveys: Sequence[SurveyedName]) -> list[SurveyedName]:
+    """Return the names, with each alias linked to the load balancer that it fails over with."""
+    by_name = {survey.name: survey for survey in surveys}
+    linked = []
+    for survey in surveys:
+        if follows := _followed_balancer(survey, by_name):
+            # Even an alias from another zone then needs no load balancer of its own.
+            linked.append(replace(survey, follows=follows, target=None))
+        else:
+            is_requested = survey.records.cname.lower() in by_name
+            linked.append(replace(survey, is_target_requested=is_requested))
+    return linked
+
+
+def _followed_balancer(alias: SurveyedName, by_name: Mapping[str, SurveyedName]) -> str:
+    """Return the load balancer at the end of a chain of aliases within ``by_name``, or ""."""
+    end = alias
+    for _ in by_name:  # A longer chain is a loop.
+        if (target := by_name.get(end.records.cname.lower())) is None:
+            is_covered = end is not alias and end.has_endpoints and not end.is_uncheckable
+            return end.name if is_covered else ""
+        end = target
+    return ""

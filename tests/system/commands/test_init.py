@@ -202,9 +202,9 @@ def test_skipped_names_are_the_last_thing_that_init_prints(
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     result = site.run_init("www.example.org", "old.example.org", "new.example.org")
     assert list(parse_config(result)["lb"]) == ["www.example.org"]
-    summary, cname_reason, absence_reason = result.stderr.splitlines()[-3:]
-    assert summary.startswith("warning: skipped 2 of 3 names")
-    assert "old.example.org is a CNAME for www.example.org" in cname_reason
+    summary, absence_reason = result.stderr.splitlines()[-2:]
+    assert summary.startswith("warning: skipped 1 of 3 names")
+    assert "old.example.org is an alias that follows www.example.org" in result.stderr
     assert "new.example.org is not in DNS yet" in absence_reason
     assert result.returncode == 0
 
@@ -220,6 +220,8 @@ def test_init_generates_configuration_for_a_static_zone_file(
     result = site.run_init("www.example.org", "-o", str(path))
     assert result.stdout == ""
     assert f"Next: dnslb run --config {path}\nOnce dnslb runs, test the check" in result.stderr
+    assert "nobody is notified. To be alerted, set heartbeat" in result.stderr
+    assert "\n# heartbeat = " in path.read_text()
     config = tomllib.loads(path.read_text())
     assert (config["provider"], config["file-dir"]) == ("file", str(site.directory))
     assert "nothing would change" in result.stderr
