@@ -21,6 +21,8 @@ class Google(RecordService):
     login_host = "oauth2.googleapis.com"
     private_twin: Google | None = None
     """Holds the records of a private zone of the same name, which is listed last."""
+    change_status: str = "done"
+    """The status of an accepted change when it is polled."""
 
     def add_private_twin(self) -> Google:
         self.private_twin = Google()
@@ -63,7 +65,7 @@ class Google(RecordService):
                 self._apply_change(json.loads(call.body))
                 return Reply(200, change | {"status": "pending"})
             case "GET", ["changes", "1"]:
-                return Reply(200, change | {"status": "done"})
+                return Reply(200, change | {"status": self.change_status})
         return NOT_FOUND_REPLY
 
     def _apply_change(self, body: dict[str, Any]) -> None:

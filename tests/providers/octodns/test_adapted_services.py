@@ -40,7 +40,7 @@ CALLS_PER_FAILOVER = {
     Dnsimple: 3,
     Gandi: 3,
     Gcore: 3,
-    Google: 8,  # Each read logs in and finds the zone; the write polls its status.
+    Google: 7,  # Each read logs in and finds the zone.
     Ns1: 3,
     Scaleway: 3,
 }
@@ -383,3 +383,23 @@ async def test_private_zone_with_our_marker_is_kept_with_an_alert(
     await publish(twin_harness, WWW, IP_3)
     assert served(private_zone(twin_harness), WWW) == [IP_3]
     assert served(twin_harness.api, WWW) == [IP_1, IP_2]
+
+
+@pytest.mark.parametrize("is_private", [False, True])
+async def test_google_reports_whether_the_chosen_zone_is_private(
+    twin_harness: HostedHarness[Google], is_private: bool
+) -> None:
+    if is_private:
+        twin_harness.api.put_rrset(WWW, "A", 0, ())
+        private_zone(twin_harness).put_rrset(WWW, "A", 300, [IP_1])
+    await twin_harness.read()
+    assert isinstance(twin_harness.provider, OctodnsProvider)
+    assert await twin_harness.provider.is_private(ZONE) == is_private
+
+
+async def test_pending_google_change_counts_as_written(service_host: Host[Any]) -> None:
+    harness = service_host(Google(change_status="pending"))
+    await publish(harness, WWW, IP_2)
+    await publish(harness, WWW, IP_3)
+    assert served(harness.api, WWW) == [IP_3]
+    assert not any("/changes/" in call.path for call in harness.api.calls)

@@ -20,8 +20,6 @@ from dnslb.providers.octodns.twin_zones import likeliest_zones
 from dnslb.providers.octodns.worker_protocol import ZoneHints
 from dnslb.providers.octodns.zone_conversion import SpecialRecord, normalized_value, relative_name
 
-POLL_INTERVAL_S = 1
-"""The pause between requests for the status of a change; the class's own is 5 s."""
 _SETTING_ADVICE = "set private = false in [octodns] for the public zone, or private = true"
 
 
@@ -30,7 +28,6 @@ class GoogleAdapter(Adapter):
         super().__init__(octodns_provider)
         self._rrsets_by_zone_id: dict[str, list[ApiObject]] = {}
         self._ignores_public_zone = False
-        octodns_provider.CHANGE_LOOP_WAIT = POLL_INTERVAL_S
         self.patch_method(octodns_provider, "gcloud_zone_records", self._plain_rrsets)
         # `select_zone` fills the class's list of zones.
         self.patch_method(octodns_provider, "_get_gcloud_zones", lambda: None)
@@ -50,6 +47,7 @@ class GoogleAdapter(Adapter):
             return ""
         zone_id = self._choose(zone, zones_by_id, hints)
         self.provider._gcloud_zones = {f"{zone}.": zones_by_id[zone_id]}
+        self._skip_wait_for_propagation(zones_by_id[zone_id])
         public_ids = self._public_ids(zones_by_id)
         self.is_private = zone_id not in public_ids
         self._ignores_public_zone = bool(public_ids) and self.is_private
@@ -65,6 +63,20 @@ class GoogleAdapter(Adapter):
             "updates only the private one, which public clients do not query"
         )
         return replace(contents, blocker=Blocker(cause, f"{_SETTING_ADVICE} to keep it that way"))
+
+    def _skip_wait_for_propagation(self, api_zone: Any) -> None:
+        """Make the class return as soon as Google has accepted a change.
+
+        It would poll while the change is "pending", which lasts until Google has sent it to its
+        name servers, and has no time limit. dnslb reads the records back and verifies them itself.
+        """
+
+        def new_change() -> Any:
+            change = new_polled_change()
+            self.patch_method(change, "reload", lambda: change._properties.update(status="done"))
+            return change
+
+        new_polled_change = self.patch_method(api_zone, "changes", new_change)
 
     def _cname_rrset(self, api_zone: Any, record: Any, gcloud_value: Any = None) -> Any:
         """Return a CNAME for a change. A deletion must match the stored spelling of the target."""
