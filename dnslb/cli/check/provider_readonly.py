@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.advice.long_ttl import long_ttl
 from dnslb.advice.proxied_names import find_proxy_blockers
+from dnslb.api.codec import to_time
 from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -82,6 +83,19 @@ class ReadOnlyProviderCheck:
         provider = self._provider_bundle.raw_provider
         if isinstance(provider, features.ClockSkew) and provider.clock_skew_s is not None:
             self._report_clock_skew(provider.clock_skew_s)
+        if zones and isinstance(provider, features.ExpiringToken):
+            await self._report_token_expiry(provider, min(zones))
+
+    async def _report_token_expiry(self, provider: features.ExpiringToken, zone: str) -> None:
+        subject = self._config.provider_text
+        try:
+            expiry_wall = await provider.token_expiry_wall(zone)
+        except ProviderError as error:
+            self._report("info", subject, f"the token's expiry is unknown: {error}")
+            return
+        if expiry_wall is not None:
+            message = f"the token is valid until {to_time(expiry_wall)}; failover stops after that"
+            self._report("info", subject, message)
 
     def _report(self, level: Level, subject: str, message: str) -> None:
         self._report_finding(ProviderFinding(level, subject, message))

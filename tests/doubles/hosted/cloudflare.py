@@ -33,6 +33,7 @@ from tests.doubles.hosted.api import (
 
 Record = dict[str, Any]
 ZONE_ID, INNER_ZONE_ID = "a" * 32, "b" * 32
+ACCOUNT_ID = "c" * 32
 BATCH_OPERATIONS_MAX = 200
 """The number of operations in a batch on the Free plan."""
 _RECORD_DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
@@ -54,6 +55,7 @@ _ZONE_DEFAULTS: Record = {
     "status": "active",
     "type": "full",
     "paused": False,
+    "account": {"id": ACCOUNT_ID, "name": "Example"},
     "name_servers": ["ada.ns.invalid", "bob.ns.invalid"],
 }
 _TIMESTAMP = "2024-01-01T00:00:00Z"
@@ -81,6 +83,9 @@ class Cloudflare(FakeHostedApi):
     page_rules: list[object] | None = None
     """None: the token may not read them."""
     token: str = API_TOKEN
+    token_owner: str = "user"
+    """The path below which the token can be verified: "user" or "accounts/ID"."""
+    token_expires_on: str | None = None
     may_list_zones: bool = True
     zones: list[Record] = field(
         default_factory=lambda: [
@@ -172,6 +177,8 @@ class Cloudflare(FakeHostedApi):
         if call.method != "GET" and self.is_read_only:
             return FORBIDDEN_REPLY
         match call.method, call.path.removeprefix("/client/v4").split("/")[1:]:
+            case "GET", [*owner, "tokens", "verify"]:
+                return self._verify_token("/".join(owner))
             case "GET", ["zones"]:
                 return self._list_zones(call)
             case _, ["zones", zone_id, *_] if all(zone["id"] != zone_id for zone in self.zones):
@@ -190,6 +197,12 @@ class Cloudflare(FakeHostedApi):
             case _, ["zones", zone_id, "dns_records", *path_segments] if zone_id == ZONE_ID:
                 return self._handle_write(call, path_segments)
         return error(404, 7003, "No route for that URI")
+
+    def _verify_token(self, owner: str) -> Reply:
+        if owner != self.token_owner:
+            return error(401, 1000, "Invalid API Token")
+        expiry = {"expires_on": self.token_expires_on} if self.token_expires_on else {}
+        return _success_reply({"id": "d" * 32, "status": "active", **expiry})
 
     def _list_zones(self, call: Call) -> Reply:
         if not self.may_list_zones:

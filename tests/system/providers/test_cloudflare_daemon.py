@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.doubles.hosted.api import API_TOKEN, ZONE
-from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
+from tests.doubles.hosted.cloudflare import ACCOUNT_ID, ZONE_ID, Cloudflare
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
 
@@ -164,3 +164,28 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     )  # The recovery adds one record, and patches the marker.
     assert "event=held" not in daemon_harness.log
     assert "unmanaged" not in daemon_harness.log
+
+
+@pytest.mark.parametrize(
+    ("owner", "expires_on", "expected_text"),
+    [
+        ("user", "2099-03-01T00:00:00Z", "valid until 2099-03-01T00:00:00Z"),
+        (f"accounts/{ACCOUNT_ID}", "2099-03-01T00:00:00Z", "valid until 2099-03-01T00:00:00Z"),
+        ("accounts/unknown", "2099-03-01T00:00:00Z", ""),
+        ("user", None, ""),
+        ("user", "soon", "expiry is unknown"),
+    ],
+)
+def test_check_provider_prints_the_tokens_expiry_if_the_api_gives_one(
+    daemon_harness: DaemonHarness,
+    cloudflare_api: Cloudflare,
+    owner: str,
+    expires_on: str | None,
+    expected_text: str,
+) -> None:
+    cloudflare_api.token_owner = owner
+    cloudflare_api.token_expires_on = expires_on
+    exit_code, output = run_provider_check(daemon_harness)
+    assert exit_code == 0
+    assert ("the token" in output) == bool(expected_text)
+    assert expected_text in output
