@@ -44,8 +44,8 @@ class DecisionFilter:
             case LogEntryLine(kind="verdict"):
                 return None  # Releases group these differently; `LoadBalancerLine` has the states.
             case LogEntryLine():
-                # Older releases do not log the ids of applied changes.
-                fields = {k: v for k, v in line.fields.items() if k not in ("id", "held")}
+                # Older releases do not log the ids of applied changes, or the names of a summary.
+                fields = {k: v for k, v in line.fields.items() if k not in ("id", "held", "names")}
                 return structs.replace(line, message="", fields=fields)
             case LoadBalancerLine():
                 return self._reduce_loadbalancer(line)

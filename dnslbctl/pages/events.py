@@ -8,9 +8,10 @@ from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event, change_in_past_tense, past_tense
 from dnslbctl.state.folding import FOLD_GAP_S, Event, Fold, fold_events, health_message
 from dnslbctl.text.display_terms import event_label
-from dnslbctl.text.output import Line, Terminal, clock, duration_text, sanitize, table
+from dnslbctl.text.output import Line, Terminal, address_list, clock, duration_text, sanitize, table
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
+_NAMES_SHOWN_MAX = 10
 
 
 def event_message(event: Mapping[str, object]) -> str:
@@ -80,11 +81,14 @@ def _full_message(event: Event) -> str:
     return message
 
 
-def event_detail_lines(event: Mapping[str, object]) -> list[Line]:
+def event_detail_lines(event: Event) -> list[Line]:
     """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
         [(event_message(event), "")],
     ]
-    extra_fields = [f"{key}={sanitize(v)}" for key, v in event.items() if key not in _SHOWN_FIELDS]
+    fields = {key: value for key, value in event.items() if key not in _SHOWN_FIELDS}
+    if names := fields.pop("names", None):
+        fields["names"] = address_list(names, _NAMES_SHOWN_MAX)
+    extra_fields = [f"{key}={sanitize(value)}" for key, value in fields.items()]
     return [*lines, [("  ".join(extra_fields), "dim")]] if extra_fields else lines

@@ -39,7 +39,8 @@ class Occurrence(NamedTuple):
     server: str = ""
     """The server whose health changed, if that is the effect."""
     is_summary: bool = False
-    """Whether it only counts its names, so that a repeated name cannot be recognized."""
+    listed_names: Sequence[str] = ()
+    """The names that a summary stands for. A daemon of 0.7.0 only counts them."""
 
 
 class Fold(Generic[T]):
@@ -87,16 +88,19 @@ def _fold(
         if occurrence is _BOUNDARY:
             latest.clear()
         elif occurrence is not None:
-            effect, name, at, name_count, server, is_summary = occurrence
+            effect, name, at, name_count, server, is_summary, listed_names = occurrence
+            names = listed_names or (name,)
             wall = _parse_time(at) if at else 0.0
             fold = latest.get(effect)
             if fold and is_summary and fold.last_wall < last_wall_by_server[server] < wall:
                 fold = None
             last_wall_by_server[server] = wall
-            if fold is None or name in fold.names or abs(wall - fold.last_wall) > FOLD_GAP_S:
+            if fold and not fold.names.isdisjoint(names):
+                fold = None
+            if fold is None or abs(wall - fold.last_wall) > FOLD_GAP_S:
                 fold = latest[effect] = Fold(effect, [])
             fold.items.append(item)
-            fold.names.add(name)
+            fold.names.update(names)
             fold.name_count += name_count
             fold.last_wall = wall
             if at and cut_at and wall < _parse_time(cut_at) + _SAME_WRITE_S:
@@ -161,8 +165,15 @@ def _describe_event(event: Event) -> Occurrence | None:
         name = event.get("lb", id(event))
         message = health_message(event)
         server = message.partition(": ")[0]
-        name_count = event.get("more_names", 1)
-        return Occurrence((kind, message), name, at, name_count, server, "lb" not in event)
+        return Occurrence(
+            (kind, message),
+            name,
+            at,
+            name_count=event.get("more_names", 1),
+            server=server,
+            is_summary="lb" not in event,
+            listed_names=event.get("names", ()),
+        )
     if kind == "held" and "addresses" in event:
         return Occurrence((kind, event["addresses"]), event.get("id"), at)
     if kind in ("applied", "elsewhere", "published") and "id" in event:

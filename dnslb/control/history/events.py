@@ -46,7 +46,8 @@ def selected_addresses(subject: str, status: Status) -> set[str]:
 def event_filter(subject: str, status: Status) -> EventFilter:
     """Return a test for the events that mention a name or a server.
 
-    A summary of many names does not list them, so a name also matches those about its servers.
+    A summary lists its names in a field. If they are not known, as in the journal of 0.7.0, a name
+    matches the summaries that mention one of its servers.
     """
     if not subject.strip(". "):
         raise Malformed("about: expected a name or an address")
@@ -61,6 +62,9 @@ def event_filter(subject: str, status: Status) -> EventFilter:
     def matches(entry: LogEntry) -> bool:
         if mentions_subject(f"{entry.message} {entry.fields.get('lb', '')}"):
             return True
+        listed_names = entry.fields.get("names")
+        if isinstance(listed_names, list) and listed_names:
+            return any(mentions_subject(str(name)) for name in listed_names)
         is_summary = "more_names" in entry.fields or entry.kind in ("command", "incident")
         return bool(servers and is_summary and mentions_server(entry.message))
 

@@ -56,6 +56,7 @@ class EventLog:
         change_event.set()
         level = _LOG_LEVEL_BY_EVENT_KIND.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
+        fields.pop("names", None)  # There can be thousands.
         is_change = entry.kind in ("applied", "elsewhere")
         text = change_in_past_tense(entry.message) if is_change else entry.message
         log.log(level, "%s", text, extra={"fields": fields})

@@ -120,19 +120,21 @@ class EventLog:
             labels = (entry.label or "a targets file" for entry in decode_declarations(targets))
             text = f"{name} is declared by {join_limited([*dict.fromkeys(labels)], 3)}"
             self.log("declared", text, now, lb=name)
-        omitted = [*islice(targets_by_name.values(), _NAMES_LOGGED_MAX, None)]
-        if count := sum(map(bool, omitted)):
-            self.log("declared", f"{plural(count, 'more name')} declared", now)
-        if count := omitted.count(()):
-            self.log("undeclared", f"{plural(count, 'more name')} no longer declared", now)
+        omitted = [*islice(targets_by_name, _NAMES_LOGGED_MAX, None)]
+        if names := [name for name in omitted if targets_by_name[name]]:
+            self.log("declared", f"{plural(len(names), 'more name')} declared", now, names=names)
+        if names := [name for name in omitted if not targets_by_name[name]]:
+            text = f"{plural(len(names), 'more name')} no longer declared"
+            self.log("undeclared", text, now, names=names)
 
     def on_peer_checkpoint(self, old_checkpoint: Checkpoint, after: Checkpoint, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""
         changes = list(changes_between(old_checkpoint, after, now.wall, "applied by the leader"))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
-        if (n_omitted := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            self.log("elsewhere", f"{plural(n_omitted, 'more change')} applied by the leader", now)
+        if omitted := changes[_CHANGES_LOGGED_MAX:]:
+            text = f"{plural(len(omitted), 'more change')} applied by the leader"
+            self.log("elsewhere", text, now, names=sorted({change.key.name for change in omitted}))
 
     def on_clock_step(self, jump_s: float, now: Now) -> None:
         direction = "forward" if jump_s > 0 else "back"
@@ -171,4 +173,5 @@ class EventLog:
         is_short = command.kind not in ("release", "learn") and "; " not in acceptance.sentence
         if is_short and (acceptance.changes or acceptance.override_edit or acceptance.reread_zones):
             text = f"{acceptance.sentence} (by {command.by})"
-        self.log("command", text, now, reason=command.reason, by=command.by)
+        names = sorted(acceptance.lbs)
+        self.log("command", text, now, reason=command.reason, by=command.by, names=names)

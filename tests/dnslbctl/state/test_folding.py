@@ -73,6 +73,14 @@ def test_summaries_before_and_after_a_failure_are_not_added_up():
     assert sizes(fold_events(map(summary, states, range(6)))) == [2, 2, 2]
 
 
+def test_name_that_a_summary_includes_is_not_counted_twice():
+    names = [f"n{index}" for index in range(18)]
+    first, second = ({**summary("down", 0), "names": part} for part in (names[:9], names[9:]))
+    single = {"kind": "verdict", "at": to_time(0), "message": "192.0.2.2: down", "lb": "n3"}
+    folds = fold_events([first, second, single, second])
+    assert [fold.name_count for fold in folds] == [18, 10]
+
+
 def test_simultaneous_results_of_different_checks_are_still_folded():
     events = [summary(state, at_wall) for at_wall in range(3) for state in ("up", "down")]
     assert sizes(fold_events(events)) == [3, 3]
