@@ -1,0 +1,137 @@
+"""The rules for a name whose infrequent page checks have no result yet (`safety.md` 3.2).
+
+Agents spread the first checks of a server's pages over a tenth of their interval, which can be
+minutes. The health of an address is unknown meanwhile, with two differences: that raises no alert
+while the checks are on schedule, and the address may replace a failed one.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+
+from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, MonitoredAddress
+from dnslb.decide.health.votes import VoteTally
+from dnslb.decide.selection.context import EvaluationContext
+from dnslb.decide.selection.inputs import AddressCandidate
+from dnslb.model.balancers.auto_checks import FIRST_PAGES_PER_S, is_infrequent_page_check
+from dnslb.model.votes.health import UNKNOWN, UP
+
+_SCHEDULE_FACTOR = 2.0
+"""The first checks may take this many times as long as planned, as when agents restart in turn."""
+_SLACK_S = 15.0
+"""The time allowed for a slow page to respond, or for a detected check to be stored."""
+
+
+class PendingPages:
+    """Tracks one name's wait for the first results of its infrequent page checks."""
+
+    __slots__ = ("_overdue_mono", "_positions", "is_on_schedule", "presumed_up")
+
+    def __init__(self) -> None:
+        self.is_on_schedule = False
+        """Whether some health is unknown, but only because of page checks that are not overdue."""
+        self.presumed_up = NO_ADDRESSES
+        """The addresses of unknown health that may replace a failed one; none without a failure.
+
+        They count as healthy for nothing else.
+        """
+        # The positions of the pending checks in `LoadBalancer.endpoints`.
+        self._positions: Collection[int] = ()
+        self._overdue_mono = math.inf
+
+    def update(
+        self,
+        health: BalancerHealth,
+        candidates: Sequence[AddressCandidate],
+        context: EvaluationContext,
+    ) -> None:
+        positions = _pending_positions(health, context.votes)
+        if positions and not self._positions:
+            self._overdue_mono = math.inf  # Detection has added checks, which get their own time.
+        self._positions = positions
+        self._update_schedule(health, context)
+        self.presumed_up = NO_ADDRESSES
+        if self._positions and context.failures:
+            self.presumed_up = self._find_presumed_up(health, candidates, context)
+
+    def with_alternatives(self, candidates: list[AddressCandidate]) -> list[AddressCandidate]:
+        """Let the presumed addresses count as healthy if an unhealthy one has to leave DNS."""
+        if not self.presumed_up:
+            return candidates
+        if not any(c.is_in_dns and c.state == "unhealthy" for c in candidates):
+            return candidates
+        return [
+            c._replace(state="healthy", is_presumed_up=True) if c.address in self.presumed_up else c
+            for c in candidates
+        ]
+
+    def _update_schedule(self, health: BalancerHealth, context: EvaluationContext) -> None:
+        lb = health.lb
+        wait_s = _SLACK_S
+        if self._positions:
+            interval_s = max(lb.endpoints[p].monitor.interval_s for p in self._positions)
+            wait_s += _SCHEDULE_FACTOR * interval_s / FIRST_PAGES_PER_S
+        elif self._overdue_mono == math.inf or not _is_detecting(health):
+            self._overdue_mono = math.inf
+            self.is_on_schedule = False
+            return
+        self._overdue_mono = min(self._overdue_mono, context.now.mono + wait_s)
+        context.schedule_evaluation(self._overdue_mono)
+        has_other_cause = health.states.count(UNKNOWN) > len(self._positions)
+        self.is_on_schedule = context.now.mono < self._overdue_mono and not has_other_cause
+
+    def _find_presumed_up(
+        self,
+        health: BalancerHealth,
+        candidates: Sequence[AddressCandidate],
+        context: EvaluationContext,
+    ) -> frozenset[str]:
+        published_priority = min((c.priority for c in candidates if c.is_in_dns), default=math.inf)
+        return frozenset(
+            candidate.address
+            for entry, candidate in zip(health.addresses, candidates, strict=True)
+            if candidate.state == "unknown" and candidate.address not in health.lb.visits.unseen
+            # Stored failures expire, but only a standby is out of DNS without having failed.
+            if candidate.is_in_dns or candidate.priority > published_priority
+            if self._passes_other_checks(entry, health, context.votes)
+            if not _has_remembered_failure(entry, health.lb.name, context)
+        )
+
+    def _passes_other_checks(
+        self, entry: MonitoredAddress, health: BalancerHealth, votes: VoteTally
+    ) -> bool:
+        """Return whether only page checks lack a result, and no agent votes the address down."""
+        other_states = [health.states[p] for p in entry.positions if p not in self._positions]
+        if len(other_states) == len(entry.positions) or set(other_states) != {UP}:
+            return False
+        if health.lb.lacks_role_check(entry.address, entry.priority):
+            return False
+        return not any(votes.downs[health.indexes[p]] for p in entry.positions)
+
+
+def _pending_positions(health: BalancerHealth, votes: VoteTally) -> Collection[int]:
+    if UNKNOWN not in health.states:
+        return ()
+    checks = enumerate(zip(health.lb.endpoints, health.indexes, strict=True))
+    return tuple(
+        position
+        for position, (endpoint, index) in checks
+        if is_infrequent_page_check(endpoint.monitor) and votes.awaits_first_results(index)
+    )
+
+
+def _is_detecting(health: BalancerHealth) -> bool:
+    """Return whether the name has no detected check yet, which would include a port check."""
+    return all(check.monitor.protocol != "tcp" for check in health.lb.visits.checks)
+
+
+def _has_remembered_failure(entry: MonitoredAddress, name: str, context: EvaluationContext) -> bool:
+    outages = context.outages
+    return (
+        entry.damper.settled == "unhealthy"
+        or entry.address in context.last_seen_down
+        or entry.address in outages.addresses_awaiting_failback(name)
+        or outages.was_withdrawn_for_failure((name, entry.address))
+        or outages.has_total_outage(name)
+    )
