@@ -118,6 +118,9 @@ def _health_headline(status: messages.Status) -> Headline | None:
     down_in_dns = status.get("dead_in_dns")
     if tally["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
+    if waiting_count := status.get("names_awaiting_checks"):
+        progress = f"{tally['total'] - waiting_count:,} of {count(tally['total'], 'name')}"
+        return Headline("STARTING", "warn", f"The first page checks are done for {progress}.")
     if tally["unknown"]:
         return Headline("UNVERIFIED", "warn", _unknown_reason(status))
     if tally["healthy"] < tally["total"]:
