@@ -17,8 +17,8 @@ from dnslb.model.state.notified_incidents import Incident
 Origin = Literal["local", "leaderless", "stand-in", "stranded"]
 """Why an incident is in an instance's own log; see the states in `dnslb.alerts.tracker`."""
 
-GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
-"""The kinds that must reach an operator even if there is no leader to send them."""
+GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN, Kind.FAMILY_DOWN)
+"""The kinds whose critical alerts must reach an operator even without a leader to send them."""
 _NO_LEADER_KINDS = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES_STATE, Kind.LEASE_STUCK)
 """The kinds during which no term begins, so that the last one tells two incidents apart."""
 _NO_TERM_KINDS = (Kind.RAFT_SLOW, Kind.RESIGNED, Kind.LEASE_STATE, Kind.KUBERNETES)

@@ -19,7 +19,7 @@ ALL_DOWN = AlertKey(Kind.ALL_DOWN, "www")
 ZONE_ERROR = AlertKey(Kind.ZONE_ERROR, "example.org")
 
 
-@pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAILOVER_BLOCKED])
+@pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.FAILOVER_BLOCKED])
 @pytest.mark.parametrize(
     ("uptime_s", "failure_age_s", "is_sent"),
     [(1, 30, True), (12, 30, True), (1, 5, False), (60, 30, False)],
