@@ -57,6 +57,7 @@ class _Finding(NamedTuple):
     next_step: str
     outdated_name: str = ""
     """The name for which a withdrawn address was returned, if that is the finding."""
+    is_expiry: bool = False
 
 
 @dataclass(slots=True)
@@ -160,6 +161,8 @@ class DelegationChecker:
             self._set_alert(zone, DELEGATED_ELSEWHERE, await self._find_expiry(zone, referral))
             return
         self._once_delegated.add(zone.name)
+        if any(finding.is_expiry for finding in zone.findings.values()):
+            self._set_alert(zone, DELEGATED_ELSEWHERE, None)
         if not servers:
             raise _Inconclusive
         finding = await self._find_expired_signatures(zone, referral, servers)
@@ -192,6 +195,7 @@ class DelegationChecker:
             f"the domain of {zone.name} may have expired: the name servers of {parent} and this "
             "machine's resolver both report that the zone does not exist",
             f"renew the domain at the registrar, or restore the delegation of {zone.name}",
+            is_expiry=True,
         )
 
     async def _find_expired_signatures(

@@ -201,7 +201,7 @@ async def test_expired_domain_warns_until_it_is_renewed(
     await trio.sleep(TICK_S + 1)
     (message,) = internet.messages
     assert f"{ZONE} may have expired" in message
-    internet.change({"delegated_host": "ns.own.test", "has_known_servers": True})
+    internet.delegated_host = "ns.own.test"
     await trio.sleep(TICK_S)
     assert not internet.messages
 
