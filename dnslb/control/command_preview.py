@@ -57,11 +57,19 @@ def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> mes
     if not forecast.is_leader and commands[0].kind not in _OVERRIDE_COMMANDS:
         effect: messages.Effect = {"text": f"no preview: {_NO_LEASE_TEXT}", "warns": True}
         return {"effects": [effect], "forbids": None, "confirm": True, "left_out": [], "insist": []}
-    return _PreviewBuilder(commands, forecast).build()
+    preview = _PreviewBuilder(commands, forecast).build()
+    if len(forecast.names) > ITEMS_SHOWN_MAX and not any(command.lb for command in commands):
+        summary = _PreviewBuilder(commands, forecast, is_summary=True).build()["effects"]
+        if summary != preview["effects"]:
+            preview["summary"] = summary
+    return preview
 
 
 class _PreviewBuilder:
-    def __init__(self, commands: Sequence[Command], forecast: CommandForecast) -> None:
+    def __init__(
+        self, commands: Sequence[Command], forecast: CommandForecast, *, is_summary: bool = False
+    ) -> None:
+        self._is_summary = is_summary
         self._commands = commands
         self._forecast = forecast
         self._kind = commands[0].kind
@@ -122,7 +130,7 @@ class _PreviewBuilder:
             self._describe_approval()
         elif site_in(self._commands[0].subjects[0]) is not None:
             self._describe_site()
-        elif len(forecast.names) > ITEMS_SHOWN_MAX and not any(c.lb for c in self._commands):
+        elif self._is_summary:
             self._describe_servers()
         else:
             self._describe_endpoints()

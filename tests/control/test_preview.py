@@ -308,3 +308,14 @@ def test_preview_of_a_site_clear_ignores_the_same_address_outside_the_site() -> 
     assert texts_of(sim, "clear", "site:fra")[0] == (
         "health checks apply again to all of its endpoints"
     )
+
+
+@pytest.mark.parametrize("name_count", [5, 6, 20])
+def test_preview_lists_every_name_of_a_shared_server(name_count: int) -> None:
+    lbs = [balancer(f"n{index:02}", 1, 2, 3) for index in range(name_count)]
+    preview = preview_in(start(*lbs), *subject_commands("drain", IP_1))
+    effects = preview["effects"]
+    assert [e["name"] for e in effects if "name" in e] == [lb.name for lb in lbs]
+    assert [e["text"] for e in effects if e.get("lists")] == [IP_1] * name_count
+    totals = f"{name_count} addresses withdrawn and 0 added, in {name_count} names"
+    assert preview.get("summary") == ([{"text": totals}] if name_count > 5 else None)
