@@ -58,6 +58,8 @@ class IncidentEventLogger:
                 self._log("worsened", incident, incident.summary)
             elif incident.affects_clients and not old.affects_clients:
                 self._log("worsened", incident, "it now affects clients")
+            elif incident.title != old.title:  # A name has lost its last healthy address.
+                self._log("worsened", incident, incident.summary)
         for incident in previous.values():
             self._log("resolved", incident, incident.title)
 

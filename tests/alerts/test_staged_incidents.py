@@ -135,15 +135,17 @@ def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
     shop_lb = make_balancer(
         "shop.example.org",
-        site_endpoint(site, A),
         site_endpoint(site, "[2001:db8::1]"),
-        "2001:db8::2",
+        site_endpoint(site, B),
+        IP_C,
     )
-    www_lb = make_balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
-    notifier = NotifyingController(make_balancer(API, site_endpoint(site, A)), www_lb, shop_lb)
-    notifier.sim.vote_all({A: "down"})
-    assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
+    www_lb = make_balancer(WWW, site_endpoint(site, B))
+    notifier = NotifyingController(
+        make_balancer(API, site_endpoint(site, "[2001:db8::1]")), www_lb, shop_lb
+    )
     notifier.sim.vote_all({"2001:db8::1": "down"})
+    assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
+    notifier.sim.vote_all({B: "down"})
     notifier.sim.wait(1)
     notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
@@ -672,11 +674,11 @@ def test_held_withdrawal_does_not_resolve_because_the_last_server_fails():
     lb = make_balancer(WWW, A, B, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
-    (message,) = notifier.collect_incidents(70)
+    assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(90) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all("up")
-    assert message.replace("firing", "resolved") in notifier.collect_incidents(70)
+    assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
 
 
 @pytest.mark.slow
@@ -796,3 +798,84 @@ def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     assert may_still_be_true(sim.status, AlertKey("unstable", WWW), frozenset())
     sim.wait(600)
     assert not may_still_be_true(sim.status, AlertKey("unstable", WWW), frozenset())
+
+
+def guarded(name, *addresses):
+    return make_balancer(name, *addresses, max_withdraw=0.3)
+
+
+def held_deploy(*other_balancers):
+    """Return an installation that has paged for a held withdrawal, with one server of WWW left."""
+    notifier = NotifyingController(
+        guarded(WWW, A, B, IP_C), *other_balancers, guard=GuardSettings(1.0)
+    )
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(25) == []
+    notifier.sim.vote_all({B: "down"})
+    (message,) = notifier.collect_incidents(25)
+    assert message.startswith("firing withdrawal held ")
+    return notifier
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("changes_leader", [False, True])
+def test_bad_deploy_is_one_incident_that_is_sent_again_when_its_names_go_down(changes_leader):
+    notifier = held_deploy(guarded(API, A, B, IP_C))
+    (first,) = notifier.log.incidents
+    if changes_leader:
+        notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
+    notifier.sim.vote_all({IP_C: "down"})
+    assert notifier.collect_incidents(70) == [f"firing outage ({API} and {WWW})"]
+    (second,) = notifier.log.incidents
+    assert (second.id, first.has_worsened, second.has_worsened) == (first.id, False, True)
+    assert second.summary != first.summary
+    notifier.sim.vote_all("up")
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({API} and {WWW})"]
+
+
+@pytest.mark.parametrize(("server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
+def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, incident_count):
+    notifier = held_deploy(make_balancer(API, server))
+    notifier.sim.vote_all({IP_C: "down", server: "down"})
+    messages = notifier.collect_incidents(30)
+    assert len(messages) == len(notifier.log.incidents) == incident_count
+    assert API in messages[-1]
+
+
+def test_brief_failure_of_the_last_server_does_not_page_again():
+    notifier = held_deploy()
+    notifier.sim.vote_all({IP_C: "down"})
+    assert notifier.collect_incidents(3) == []
+    notifier.sim.vote_all({IP_C: "up"})
+    assert notifier.collect_incidents(20) == []
+
+
+def test_name_that_goes_down_later_for_the_same_servers_is_sent():
+    notifier = held_deploy(make_balancer(API, B, down_after_s=30))
+    assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
+    assert len(notifier.log.incidents) == 1
+
+
+def test_page_is_sent_again_only_once_and_does_not_hide_other_names():
+    shop = "shop.example.org"
+    notifier = held_deploy(guarded(API, A, B, IP_D), make_balancer(shop, IP_D))
+    notifier.sim.vote_all({IP_C: "down"})
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({IP_D: "down"})
+    assert notifier.collect_incidents(30) == [f"firing outage ({shop})"]
+
+
+def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
+    notifier = held_deploy()
+    (first,) = notifier.log.incidents
+    notifier.log = IncidentLog([replace(first, has_worsened=True)], notifier.sim.now)
+    notifier.sim.vote_all({IP_C: "down"})
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    assert len(notifier.log.incidents) == 2
+
+
+def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
+    notifier = held_deploy()
+    assert notifier.sim.command("force-down", IP_C, insist=True).ok
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    assert len(notifier.log.incidents) == 2

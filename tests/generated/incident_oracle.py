@@ -3,7 +3,8 @@
 It runs only in calm scenarios, without a recurring disturbance or a failing receiver.
 
 - ``silent``: an alert with a new cause gets a page of its own. The causes are the failed servers,
-  the overrides and the providers' faults in the simulated world.
+  the overrides and the providers' faults in the simulated world. Further failed servers of a
+  page's names belong to that page, which is sent again for its first name that is down.
 - ``false-alarm``: a page is not a duplicate, and is sent again only when one of its own names gets
   worse. Only the alerts and faults of its own names and providers keep it open.
 
@@ -65,8 +66,13 @@ class _Incident:
     """What was wrong in the ground truth when it was sent."""
     message_ids: set[str] = field(default_factory=set)
     last_sent_at: float = LONG_AGO
-    may_worsen: bool = True
-    """False once it has worsened, or has named a name that was down."""
+    has_worsened: bool = False
+    down_names: set[str] = field(default_factory=set)
+    """The names in its title that were down, unless they have recovered before its other alerts."""
+    is_only_held: bool = False
+    """Whether its messages have reported held withdrawals, and nothing else."""
+    servers_by_name: dict[str, set[int]] = field(default_factory=dict)
+    """The names whose failed servers it covers, with all servers that they had at first."""
 
 
 class IncidentOracle(Grouping):
@@ -94,6 +100,11 @@ class IncidentOracle(Grouping):
         now = self._truth.now()
         self._seen_at_by_cause |= dict.fromkeys(self._active_causes(), now)
         for page in self._open_pages:
+            incident = self._incidents[page]
+            if any(kind in ("held-withdrawal", "family-down") for kind, _ in incident.keys):
+                incident.down_names = set(
+                    filter(self._model.is_certainly_down, incident.down_names)
+                )
             if OUTAGE in page.families and now < page.sent_at + SITE_FAILURE_S:
                 causes = self._incidents[page].causes
                 causes |= self._servers_at_sites_of(causes).intersection(self._active_causes())
@@ -151,7 +162,11 @@ class IncidentOracle(Grouping):
     def is_paged(self, linked: LinkedAlert) -> bool:
         pages = [page for page in self._open_pages if self._covers(page, linked)]
         for page in pages:
-            self._incidents[page].keys.add(key_of(linked.alert))
+            incident = self._incidents[page]
+            incident.keys.add(key_of(linked.alert))
+            if family_of(linked.root_cause["kind"]) == OUTAGE:
+                for copy in self._alert_oracle.copies_of(linked.alert):
+                    incident.servers_by_name.setdefault(copy.name.fqdn, _servers_of(copy.balancer))
         return bool(pages)
 
     def _covers(self, page: Page, linked: LinkedAlert) -> bool:
@@ -174,8 +189,20 @@ class IncidentOracle(Grouping):
             return True  # The page has quoted this zone's error as its obstacle.
         if linked.alert["kind"] == "held-withdrawal" and is_named:
             return True  # It gets a new subject when another address fails.
+        if linked.alert["kind"] == "all-down" and incident.is_only_held:
+            return False  # The first name without a healthy address needs a message.
+        if family == OUTAGE and self._is_further_failure(incident, linked, causes):
+            return True
         may_omit = family in (OUTAGE, PROVIDER) or page.is_truncated
         return may_omit and family in page.families and causes <= incident.causes
+
+    def _is_further_failure(
+        self, incident: _Incident, linked: LinkedAlert, causes: set[Cause]
+    ) -> bool:
+        """Return whether an alert only reports more failed servers in the names of a page."""
+        names = {copy.name.fqdn for copy in self._alert_oracle.copies_of(linked.alert)}
+        are_servers = all(cause[0] == "server" for cause in causes - incident.causes)
+        return bool(names) and names <= incident.servers_by_name.keys() and are_servers
 
     def pages_about(self, name: str) -> list[Page]:
         keys = {(BLOCKED, name), ("all-down", name)}
@@ -283,8 +310,28 @@ class IncidentOracle(Grouping):
             for pages in earlier_pages
         ):
             raise Violation("false-alarm", f'"{page.title}" paged again while it was open')
-        self._incidents[page] = _Incident()
+        if not page.may_be_shared and any(self._continues(page, p) for p in self._open_pages):
+            raise Violation("false-alarm", f'"{page.title}" did not worsen the page of its name')
+        self._incidents[page] = _Incident(is_only_held=not page.is_truncated)
         self._note_message(page, message, page.sent_at)
+
+    def _continues(self, page: Page, earlier: Page) -> bool:
+        """Return whether a page is about the last servers of a name whose withdrawal was held."""
+        incident = self._incidents[earlier]
+        if not incident.is_only_held or incident.has_worsened or len(incident.servers_by_name) != 1:
+            return False
+        ((name, servers),) = incident.servers_by_name.items()
+        balancer = self._truth.balancers_by_name.get(name)
+        return (
+            (earlier.title, page.title) == (f"withdrawal held ({name})", f"outage ({name})")
+            and self._must_know(page.sender, earlier)
+            # Otherwise it may have ended, and its resolution may be waiting behind this page.
+            and page.sent_at - earlier.justified_at < PAGE_DEADLINE_S
+            and self._model.is_certainly_down(name)
+            and balancer is not None
+            and _servers_of(balancer) == servers
+            and not any(entry.override_kind for entry in balancer.listed_entries)
+        )
 
     def _must_know(self, member: str, page: Page) -> bool:
         """Return whether a member must know of a page, although it may not have been stored."""
@@ -325,9 +372,11 @@ class IncidentOracle(Grouping):
         incident.message_ids.add(message["message_id"])
         incident.last_sent_at = sent_at
         names = _fqdns(words_of(message["title"])) & self._truth.balancers_by_name.keys()
-        is_outage = message["title"].startswith("outage ")
-        if message["worsened"] or (is_outage and any(map(self._model.is_certainly_down, names))):
-            incident.may_worsen = False
+        if message["title"].startswith("outage "):
+            incident.down_names.update(filter(self._model.is_certainly_down, names))
+        incident.has_worsened |= message["worsened"]
+        text = message["text"]
+        incident.is_only_held &= text.count("critical: ") == text.count("critical: withdrawal held")
 
     def _may_have_worsened(self, page: Page) -> bool:
         """Return whether a page's own alerts may have affected clients for the first time."""
@@ -343,7 +392,7 @@ class IncidentOracle(Grouping):
                 providers = {fault[1] for fault in _faults_among(self._seen_at_by_cause, providers)}
             copies = (copy for copy in self._truth.all_copies if copy.provider in providers)
             impaired_names &= incident.member_names.union(copy.name.fqdn for copy in copies)
-        return incident.may_worsen and bool(impaired_names)
+        return bool(impaired_names) and not (incident.has_worsened or incident.down_names)
 
     # ---------------------------------------------------------------------------------- resolutions
 
@@ -384,6 +433,10 @@ class IncidentOracle(Grouping):
             or (page.may_be_shared and self._model.has_failed_server(names))
             or not self._model.is_health_known(names)
         )
+
+
+def _servers_of(balancer: Balancer) -> set[int]:
+    return {entry.server for entry in balancer.listed_entries}
 
 
 def _is_open_ended(page: Page) -> bool:

@@ -143,6 +143,19 @@ ESCALATING_SCENARIO = Scenario(
     warns_below=True,
 )
 """A warning that becomes an outage."""
+BAD_DEPLOY_SCENARIO = Scenario(
+    1,
+    (Name("www", (1, 2, 3)),),
+    (
+        Step("start", wait=70),
+        Step("fail", 1, how="refused", wait=25),
+        Step("fail", 2, how="refused", wait=25),
+        Step("fail", 3, how="refused", wait=60),
+    ),
+    guard=True,
+    awaits_resolution=True,
+)
+"""A held withdrawal that becomes an outage."""
 
 
 class Mutation(NamedTuple):
@@ -226,6 +239,14 @@ ESCALATING_MUTATIONS = {
         f"{_LOG}._superseded_warning_incident", lambda *_: None, "the id of its warning"
     ),
 }
+BAD_DEPLOY_MUTATIONS = {
+    "the last server opens another page": Mutation(
+        f"{_LOG}._extend_page", lambda *_: [], "did not worsen"
+    ),
+    "the last server is not sent": Mutation(
+        f"{_LOG}._worsen_to_outage", lambda *_: None, "silent: no page"
+    ),
+}
 TWO_PROVIDERS_MUTATIONS = {
     "another name's failure worsens": _ANY_FAILURE_WORSENS,
     "another provider's fault delays": Mutation(
@@ -265,6 +286,7 @@ if __name__ == "__main__":
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
         + count_undetected(ESCALATING_SCENARIO, ESCALATING_MUTATIONS)
+        + count_undetected(BAD_DEPLOY_SCENARIO, BAD_DEPLOY_MUTATIONS)
         + count_undetected(LOST_AGENTS_SCENARIO, {"lost agents resolve": _UNKNOWN_RESOLVES})
         + count_undetected(UNKNOWN_NEIGHBOUR_SCENARIO, UNKNOWN_NEIGHBOUR_MUTATIONS)
         + count_undetected(UNKNOWN_NAMES_SCENARIO, {"another alert delays": _LATE_RESOLUTION})
