@@ -23,6 +23,7 @@ from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.control.alert_facts import alert_message_with_facts, incident_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
+from dnslb.model.balancers.auto_checks import is_infrequent_page_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS_TEXT
 from dnslb.model.checks.monitor import Monitor
@@ -90,7 +91,7 @@ def status_message(
         key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
     )
     overrides = sorted(status.operator.overrides.values(), key=attrgetter("created_wall"))
-    return {
+    message: messages.Status = {
         "instance_id": instance_info.instance_id,
         "owner_id": instance_info.owner_id,
         "version": instance_info.version,
@@ -136,6 +137,9 @@ def status_message(
         "flapping": flapping_message(status),
         "incidents": [incident_message(incident) for incident in status.incidents],
     }
+    if waiting_count := sum(view.awaits_page_checks for view in lbs):
+        message["names_awaiting_checks"] = waiting_count
+    return message
 
 
 def _count_by_state(lbs: list[LoadBalancerView]) -> messages.LoadBalancerCounts:
@@ -473,7 +477,7 @@ def _no_vote_reason(report: Report, index: int) -> str:
     monitor = report.monitors.monitors[index]
     if monitor.protocol == EXEC:
         return NOT_RUN_BY_AGENTS_TEXT
-    if not report.complete:
+    if not report.complete or is_infrequent_page_check(monitor):
         return "not checked yet"
     if monitor.is_go_compatible:
         return "no vote; a problem on the agent's host or network prevents the check"

@@ -211,6 +211,9 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
     status, changes = run_async(partial(fetch_leader_changes, config))
     if status["gate"] is not None:
         raise DnslbError(f"cannot compute a plan: {status['gate']}")
+    if waiting_count := status.get("names_awaiting_checks"):
+        names_text = plural(waiting_count, "name")
+        raise DnslbError(f"cannot compute a plan: waiting for the first checks of {names_text}")
     missing = [alert["subject"] for alert in status["attention"] if alert["kind"] == Kind.NO_ZONE]
     unread_zones = [zone["name"] for zone in status["zones"] if zone["error"]]
     if status["unread_names"] > len(missing) and not unread_zones:
@@ -393,6 +396,8 @@ async def _find_zone_refusals(
 
 def _is_fully_observed(settings: Settings, status: Status) -> bool:
     """Return whether all endpoints are checked, and all zones are read or have failed."""
+    if any(lb.awaits_page_checks for lb in status.loadbalancers.values()):
+        return False
     failed_names = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
     failing_providers = {settings.provider_of(name).name for name in failed_names}
     pending_names = _unread_names(status) - _names_in_failed_zones(status)

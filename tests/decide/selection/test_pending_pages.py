@@ -1,0 +1,190 @@
+"""Failover and alerts while infrequent page checks have no result yet (`safety.md` 3.2)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+import pytest
+
+from dnslb.alerts.recovery import may_still_be_true
+from dnslb.api.alert_key import AlertKey
+from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, STALE_RESULT, UNKNOWN, UP, Report
+from tests.decide.auto_check_servers import WWW, report_responses
+from tests.decide.controller_sim import ControllerSim, settings
+
+A, B, C, ANCHOR = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9"
+A6, B6 = "2001:db8::1", "2001:db8::2"
+EQUALS = {A: 0, B: 0, C: 0}
+STANDBYS = {A: 0, B: 1, C: 2}
+
+
+def first_start(priorities: Mapping[str, int] = EQUALS, **options: object) -> ControllerSim:
+    servers = [
+        replace(template_endpoint(WWW, address, interval_s=640.0), priority=priority)
+        for address, priority in priorities.items()
+    ]
+    checks = checks_before_detection(servers)
+    lb = LoadBalancer(WWW, checks.checks, Policy(), visits=checks)
+    return ControllerSim(settings(lb, **options)).start()
+
+
+def restarted(
+    priorities: Mapping[str, int] = EQUALS,
+    *,
+    failed: tuple[str, ...] = (),
+    never_passed: tuple[str, ...] = (),
+    **options: object,
+) -> ControllerSim:
+    """Return a new process, whose predecessor saw the pages of ``failed`` pass and then fail."""
+    sim = first_start(priorities, **options)
+    responses = dict.fromkeys((*priorities, ANCHOR), ("200", "200"))
+    for broken in (never_passed, never_passed + failed):
+        for _ in range(4):
+            report_responses(sim, responses | dict.fromkeys(broken, ("502", "502")))
+            sim.wait(5, keep_fresh=False)
+    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+
+
+def report_ports(
+    sim: ControllerSim,
+    *closed: str,
+    agents: slice = slice(None),
+    seconds: int = 5,
+    page_vote: int = UNKNOWN,
+    page_reason: Reason | None = None,
+) -> None:
+    """Report the port checks every second, by default without a result for any page."""
+    monitors = sim.status.monitors
+    votes = bytearray([page_vote] * len(monitors))
+    reasons = {}
+    for index, monitor in enumerate(monitors.monitors):
+        if monitor.protocol == "tcp":
+            votes[index] = DOWN if monitor.host in closed else UP
+        elif page_reason is not None:
+            reasons[index] = page_reason
+    for _ in range(seconds):
+        for agent in sim.settings.agents[agents]:
+            report = Report(agent, monitors, bytes(votes), sim.now.mono, sim.now.wall, reasons)
+            sim.feed(ReportArrived(report))
+        sim.wait(1, keep_fresh=False)
+
+
+def alerts(sim: ControllerSim, severity: str = "critical") -> list[str]:
+    return [alert.kind for alert in sim.status.attention if alert.severity == severity]
+
+
+@pytest.mark.parametrize("is_first_start", [True, False])
+def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bool) -> None:
+    sim = first_start() if is_first_start else restarted()
+    report_ports(sim, seconds=100)
+    assert not sim.status.attention
+    assert sim.status.loadbalancers[WWW].awaits_page_checks
+    report_ports(sim, seconds=50)
+    assert alerts(sim, "warning") == ["unknown"]
+    assert not sim.status.loadbalancers[WWW].awaits_page_checks
+
+
+def test_failed_server_leaves_once_a_majority_agrees() -> None:
+    sim = restarted()
+    report_ports(sim, C, agents=slice(1))
+    assert sim.dns(WWW) == (A, B, C)
+    report_ports(sim, C, agents=slice(2), seconds=1)
+    assert sim.dns(WWW) == (A, B)
+    assert "2 with an open port and a pending page check" in sim.status.changes[0].reason
+    report_ports(sim, C, seconds=60)
+    assert not alerts(sim)
+
+
+def test_pending_vote_of_an_older_agent_prevents_no_failover() -> None:
+    sim = restarted()
+    report_ports(sim, C, page_reason=Reason("other", "not checked yet"))
+    assert sim.dns(WWW) == (A, B)
+
+
+def test_standby_is_published_only_when_the_primary_fails() -> None:
+    sim = restarted(STANDBYS)
+    report_ports(sim, seconds=30)
+    assert sim.dns(WWW) == (A,)
+    report_ports(sim, A)
+    assert sim.dns(WWW) == (B,)
+
+
+def test_dual_stack_name_moves_to_its_standby_in_both_families() -> None:
+    sim = restarted({A: 0, A6: 0, B: 1, B6: 1})
+    report_ports(sim, A)
+    assert sim.status.loadbalancers[WWW].published == (B, B6)
+
+
+def test_open_port_does_not_bring_back_a_failed_page() -> None:
+    sim = restarted(STANDBYS, failed=(A,))
+    report_ports(sim, seconds=20)
+    assert sim.dns(WWW) == (B,)
+    report_ports(sim, B)
+    assert sim.dns(WWW) == (C,)
+
+
+def test_address_that_never_passed_is_no_alternative_and_the_failure_pages() -> None:
+    sim = restarted({A: 0, B: 1}, never_passed=(B,))
+    report_ports(sim, A, seconds=35)
+    assert sim.dns(WWW) == (A,)
+    assert alerts(sim) == ["failover-blocked"]
+
+
+def test_address_with_one_down_vote_is_no_alternative() -> None:
+    sim = restarted()
+    report_ports(sim, agents=slice(1), page_vote=DOWN, seconds=1)
+    report_ports(sim, C, agents=slice(1, 3))
+    assert sim.dns(WWW) == (A, B, C)
+
+
+@pytest.mark.parametrize("reason", [STALE_RESULT, Reason("not-checked"), Reason("unsupported")])
+def test_page_that_cannot_be_checked_is_not_pending(reason: Reason) -> None:
+    sim = restarted()
+    report_ports(sim, C, page_reason=reason)
+    assert sim.dns(WWW) == (A, B, C)
+    assert not sim.status.loadbalancers[WWW].awaits_page_checks
+
+
+def test_open_ports_do_not_end_a_total_outage() -> None:
+    sim = restarted(failed=(A, B, C))
+    report_ports(sim, C, seconds=60)
+    assert sim.dns(WWW) == (A, B, C)
+    assert alerts(sim)
+
+
+def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
+    sim = restarted()
+    sim.holds_writes = True
+    report_ports(sim, C)
+    assert sim.status.loadbalancers[WWW].desired == (A, B)
+    assert may_still_be_true(sim.status, AlertKey("all-down", WWW), frozenset())
+    assert not sim.command("drain", A).ok
+
+
+def test_agents_without_anchors_withdraw_nothing() -> None:
+    sim = restarted(anchors=(Monitor("tcp", ANCHOR, 443),))
+    report_ports(sim, C, ANCHOR, seconds=20)
+    assert sim.dns(WWW) == (A, B, C)
+    report_ports(sim, C, seconds=20)
+    assert sim.dns(WWW) == (A, B)
+
+
+def test_guard_still_holds_the_withdrawal() -> None:
+    sim = restarted(guard=replace(settings().guard, max_withdraw_total=0.0, total_from=1))
+    report_ports(sim, C, seconds=35)
+    assert sim.dns(WWW) == (A, B, C)
+    assert sim.held_ids()
+    assert alerts(sim)
+
+
+def test_stuck_write_pages_in_time() -> None:
+    sim = restarted()
+    sim.holds_writes = True
+    report_ports(sim, C, seconds=31)
+    assert "failover-blocked" in alerts(sim)
