@@ -12,7 +12,8 @@ import pytest
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
 from dnslb.alerts.incidents import STORED_ALERTS_MAX, IncidentLog, Notification
 from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.alerts.resolution import unresolved_reason
 from dnslb.alerts.root_causes import link_to_outages, link_to_root_causes
 from dnslb.api.alert_key import AlertKey
 from dnslb.daemon.notify.delivery import build_payload
@@ -268,8 +269,8 @@ def test_page_that_was_delivered_after_the_impact_is_sent_again_when_that_return
 )
 def test_alert_is_not_known_to_be_gone_while_its_source_is_missing(key, missing_data) -> None:
     status = replace(make_status(), loadbalancers={})
-    assert not may_still_be_true(status, AlertKey(*key), frozenset())
-    assert may_still_be_true(replace(status, **missing_data), AlertKey(*key), frozenset())
+    assert not unresolved_reason(status, AlertKey(*key), frozenset())
+    assert unresolved_reason(replace(status, **missing_data), AlertKey(*key), frozenset())
 
 
 def test_message_that_got_worse_during_its_retries_has_a_new_id(poller: IncidentPoller) -> None:

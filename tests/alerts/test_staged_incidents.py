@@ -9,7 +9,8 @@ import pytest
 
 from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.problems import problem_inputs, problems_by_key
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.alerts.resolution import unresolved_reason
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey
 from dnslb.control.served_records import served_dns_message
@@ -52,7 +53,7 @@ class NotifyingController:
         sim = self.sim
         alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
         status = replace(sim.status, attention=tuple(alerts))
-        is_unknown = partial(may_still_be_true, status)
+        is_unknown = partial(unresolved_reason, status)
         self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
         notifications = list(self.log.due_messages(sim.now)) if should_deliver else []
         for notification in notifications:
@@ -343,7 +344,7 @@ def test_possible_failure_resolves_only_with_a_majority_on_its_address(other_vot
 def test_restored_alert_does_not_wait_for_an_address_that_has_never_failed(kind):
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote_all({A: "unknown"})
-    assert not may_still_be_true(sim.status, AlertKey(kind, WWW), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey(kind, WWW), frozenset())
 
 
 def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
@@ -408,13 +409,13 @@ def test_delayed_page_does_not_report_the_cause_of_another_incident():
 def test_page_about_unknown_health_has_ended_once_an_address_is_up():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote_all({A: "unknown"})
-    assert not may_still_be_true(sim.status, AlertKey("failover-blocked", WWW), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("failover-blocked", WWW), frozenset())
 
 
 def test_site_whose_recovered_address_is_drained_is_known_not_to_be_down():
     sim = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B)).sim
     assert sim.command("drain", A).ok
-    assert not may_still_be_true(sim.status, AlertKey("site-down", "fra"), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("site-down", "fra"), frozenset())
 
 
 @pytest.mark.slow
@@ -432,11 +433,11 @@ def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_
 
 def test_zone_that_was_read_before_a_failure_counts_as_unread():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
-    assert not may_still_be_true(sim.status, AlertKey("not-ready", WWW), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("not-ready", WWW), frozenset())
     sim.refuse_reads("the provider answered 503")
     sim.command("sync")
-    assert may_still_be_true(sim.status, AlertKey("not-ready", WWW), frozenset())
-    assert not may_still_be_true(sim.status, AlertKey("failover-blocked", WWW), frozenset({A}))
+    assert unresolved_reason(sim.status, AlertKey("not-ready", WWW), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("failover-blocked", WWW), frozenset({A}))
 
 
 @pytest.mark.slow
@@ -697,16 +698,16 @@ def test_provider_error_resolves_while_the_name_that_it_blocked_is_down():
 @pytest.mark.parametrize("kind", ["degraded", "family-down", "possibly-down", "failover-blocked"])
 def test_alert_about_failed_servers_has_not_ended_while_its_name_is_down(kind):
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
-    assert not may_still_be_true(sim.status, AlertKey(kind, WWW), frozenset({A}))
+    assert not unresolved_reason(sim.status, AlertKey(kind, WWW), frozenset({A}))
     sim.vote_all("down")
-    assert may_still_be_true(sim.status, AlertKey(kind, WWW), frozenset({A}))
+    assert unresolved_reason(sim.status, AlertKey(kind, WWW), frozenset({A}))
 
 
 def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     sim.vote("a2", {}, is_cut_off=True)
-    assert may_still_be_true(sim.status, AlertKey("agent-suspect", "a2"), frozenset())
-    assert not may_still_be_true(sim.status, AlertKey("agent-suspect", "a1"), frozenset())
+    assert unresolved_reason(sim.status, AlertKey("agent-suspect", "a2"), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("agent-suspect", "a1"), frozenset())
 
 
 @pytest.mark.slow
@@ -795,9 +796,9 @@ def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
 
 def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     sim = NotifyingController(make_balancer(WWW, A)).sim
-    assert may_still_be_true(sim.status, AlertKey("unstable", WWW), frozenset())
+    assert unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())
     sim.wait(600)
-    assert not may_still_be_true(sim.status, AlertKey("unstable", WWW), frozenset())
+    assert not unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())
 
 
 def guarded(name, *addresses):

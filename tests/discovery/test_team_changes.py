@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.recovery import may_still_be_true
+from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_titles import alert_title
 from dnslb.discovery.kubernetes.advice import SourceProblem, request_problem
@@ -150,4 +150,4 @@ async def test_only_its_own_unreadable_source_keeps_a_refusal_open(unreadable, i
     await platform.run(2)
     (key,) = platform.reader.problems
     status = replace(platform.sim.status, unreadable_sources=(unreadable,))
-    assert may_still_be_true(status, AlertKey(*key), frozenset()) == is_unknown
+    assert bool(unresolved_reason(status, AlertKey(*key), frozenset())) == is_unknown

@@ -250,8 +250,8 @@ BAD_DEPLOY_MUTATIONS = {
 TWO_PROVIDERS_MUTATIONS = {
     "another name's failure worsens": _ANY_FAILURE_WORSENS,
     "another provider's fault delays": Mutation(
-        f"{_RECOVERY}._is_unread",
-        lambda status, _: any(zone.is_stale for zone in status.zones.values()),
+        "dnslb.alerts.resolution._unread_reason",
+        lambda status, *_: "unread" if any(z.is_stale for z in status.zones.values()) else "",
         "is still open",
     ),
 }

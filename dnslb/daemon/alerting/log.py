@@ -8,10 +8,13 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Container, Mapping
+from dataclasses import dataclass
 
 import trio
 
 from dnslb.alerts.labels import label_of, with_shown_subject
+from dnslb.alerts.problems import failed_addresses
+from dnslb.alerts.resolution import GetClusterReason, unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
@@ -20,7 +23,6 @@ from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_resolution import (
     OutageRenameDetector,
     find_successor,
-    missing_evidence,
     still_true_reason,
 )
 from dnslb.daemon.alerting.log_throttle import (
@@ -30,7 +32,7 @@ from dnslb.daemon.alerting.log_throttle import (
     Backlog,
 )
 from dnslb.model.balancers.discovered_names import table_of
-from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
+from dnslb.model.views.status import MORE, NO_FACTS, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick
 
 TICK_INTERVAL_S = 1.0
@@ -50,6 +52,20 @@ The alert's log line carries the event's fields.
 log = logging.getLogger("dnslb.alerts")
 
 
+@dataclass(slots=True)
+class _LoggedAlert:
+    """What the line that ends a firing alert needs to know."""
+
+    alert: StatusAlert
+    """The alert as it was last logged."""
+    fields: dict[str, str]
+    """The log fields with its subject, load balancer and addresses."""
+    addresses: frozenset[str]
+    """The addresses that had failed."""
+    companion_keys: Container[AlertKey] = ()
+    """The alerts of the last status that listed it."""
+
+
 class AlertLog:
     """Writes the alerts of each status to the log.
 
@@ -61,19 +77,14 @@ class AlertLog:
     def __init__(
         self,
         mono_clock: Callable[[], float],
-        get_unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
+        get_unchecked_reason: GetClusterReason = lambda _kind, _subject: "",
     ) -> None:
         self._mono_clock = mono_clock
         self._get_unchecked_reason = get_unchecked_reason
         self._throttle = AlertLogThrottle()
         self._outage_renames = OutageRenameDetector()
         self._status: Status | None = None
-        self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
-        """The subject, load balancer and addresses of each firing alert, for its last line."""
-        self._logged_alerts_by_key: dict[AlertKey, StatusAlert] = {}
-        """Each firing alert as it was last logged, for the label in the line that resolves it."""
-        self._companion_keys: dict[AlertKey, Container[AlertKey]] = {}
-        """For each firing alert, the alerts of the last status that listed it."""
+        self._logged_alerts: dict[AlertKey, _LoggedAlert] = {}
         self._lease_lost_mono = -math.inf
         self._is_stopping = False
 
@@ -106,45 +117,43 @@ class AlertLog:
             if isinstance(log_entry, Backlog):
                 _log_backlog(log_entry)
                 continue
-            key = log_entry.alert.key
+            alert = log_entry.alert
             if log_entry.transition == "resolved":
-                fields = self._fields_by_alert.pop(key)
-                older_keys = self._companion_keys.pop(key)
-                self._log_ended(self._logged_alerts_by_key.pop(key), fields, older_keys, status)
-            else:
-                self._logged_alerts_by_key[key] = with_shown_subject(log_entry.alert, status)
-                subject = self._fields_by_alert.get(key, {}).get("subject", log_entry.alert.subject)
-                self._fields_by_alert[key] = {"subject": subject} | subjects.fields(log_entry.alert)
-                _log_active(log_entry, self._fields_by_alert[key])
+                self._log_ended(self._logged_alerts.pop(alert.key), status)
+                continue
+            fields = {"subject": alert.subject} | subjects.fields(alert)
+            addresses = _addresses_of(alert, fields, status)
+            logged = _LoggedAlert(with_shown_subject(alert, status), fields, addresses)
+            if (earlier := self._logged_alerts.get(alert.key)) is not None:
+                fields["subject"] = earlier.fields["subject"]
+                logged.companion_keys = earlier.companion_keys
+            self._logged_alerts[alert.key] = logged
+            _log_active(log_entry, fields)
         alert_keys = {other_alert.key for other_alert in status.attention}
-        self._companion_keys |= dict.fromkeys(alert_keys & self._fields_by_alert.keys(), alert_keys)
+        for key in alert_keys & self._logged_alerts.keys():
+            self._logged_alerts[key].companion_keys = alert_keys
 
     def _rename(self, old_key: AlertKey, new_key: AlertKey) -> None:
         """Continue a firing alert under another key. Its lines keep their ``subject`` field."""
-        if old_key in self._fields_by_alert and new_key not in self._fields_by_alert:
+        if old_key in self._logged_alerts and new_key not in self._logged_alerts:
             self._throttle.rename(old_key, new_key)
-            self._fields_by_alert[new_key] = self._fields_by_alert.pop(old_key)
-            logged_alert = self._logged_alerts_by_key.pop(old_key)
-            self._logged_alerts_by_key[new_key] = logged_alert._replace(subject=new_key.subject)
-            self._companion_keys[new_key] = self._companion_keys.pop(old_key)
+            logged = self._logged_alerts.pop(old_key)
+            logged.alert = logged.alert._replace(subject=new_key.subject)
+            self._logged_alerts[new_key] = logged
 
-    def _log_ended(
-        self,
-        alert: StatusAlert,
-        subject_fields: Mapping[str, str],
-        older_keys: Container[AlertKey],
-        status: Status,
-    ) -> None:
-        """Log that an alert has ended; ``older_keys`` has the alerts it was last listed with."""
+    def _log_ended(self, logged: _LoggedAlert, status: Status) -> None:
+        """Log that an alert has stopped firing."""
         if self._is_stopping:
             return
+        alert = logged.alert
+        subject_fields = logged.fields
         fields = _alert_log_fields(alert, "resolved", subject_fields)
         lb = subject_fields.get("lb")
         label = label_of(alert, lb)
-        if (successor := find_successor(alert, lb, older_keys, status)) is not None:
+        if (successor := find_successor(alert, lb, logged.companion_keys, status)) is not None:
             successor = with_shown_subject(successor, status)
             text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
-        elif reason := self._unevaluated_reason(alert, subject_fields, status) or still_true_reason(
+        elif reason := self._unresolved_reason(logged, status) or still_true_reason(
             alert, subject_fields, status
         ):
             text = f"alert closed: {label}; {reason}"
@@ -158,19 +167,30 @@ class AlertLog:
                 fields |= _event_fields(alert, subject_fields) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
-    def _unevaluated_reason(
-        self, alert: StatusAlert, subject_fields: Mapping[str, str], status: Status
-    ) -> str | None:
-        """Explain why this instance cannot tell whether an ended alert is still true, or None."""
-        reason = self._get_unchecked_reason(alert.kind, alert.subject)
-        if not reason and self._mono_clock() - self._lease_lost_mono < _STEP_DOWN_WINDOW_S:
-            reason = "the next leader raises it again if it still applies"
-        if not reason:
-            evidence_gap = missing_evidence(alert, subject_fields, status)
-            return evidence_gap and f"cannot be checked while {evidence_gap}"
-        # A change in the cluster ended the alert, so its return does not count as flapping.
-        self._throttle.forget(alert.key)
-        return reason
+    def _unresolved_reason(self, logged: _LoggedAlert, status: Status) -> str:
+        """Return why an alert that has stopped firing may still be true, or ""."""
+        alert = logged.alert
+        lb = logged.fields.get("lb", "")
+        cluster_reason = self._get_unchecked_reason(alert.kind, alert.subject)
+        if not cluster_reason and self._mono_clock() - self._lease_lost_mono < _STEP_DOWN_WINDOW_S:
+            cluster_reason = "the next leader raises it again if it still applies"
+        if cluster_reason:
+            # A change in the cluster ended the alert, so its return does not count as flapping.
+            self._throttle.forget(alert.key)
+        return unresolved_reason(
+            status,
+            AlertKey(alert.kind, lb) if lb and has_change_id(alert.kind) else alert.key,
+            logged.addresses,
+            names=(lb, *(alert.facts or NO_FACTS).names),
+            get_cluster_reason=lambda _kind, _subject: cluster_reason,
+        )
+
+
+def _addresses_of(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> frozenset[str]:
+    view = status.loadbalancers.get(fields.get("lb", ""))
+    if view is None or alert.kind == Kind.OUTAGE:
+        return frozenset(filter(None, fields.get("address", "").split(",")))
+    return failed_addresses(alert, view)
 
 
 def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusAlert) -> str:

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from dnslb.alerts.recovery import may_still_be_true
+from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerting.registry import ActiveAlerts
@@ -175,7 +175,7 @@ class WatchRig:
 
     def keeps_incident_open(self, kind: Kind = Kind.STEERING) -> bool:
         status = replace(self.status.value, steered=self.watch.views)
-        return may_still_be_true(status, AlertKey(kind, WWW), frozenset())
+        return bool(unresolved_reason(status, AlertKey(kind, WWW), frozenset()))
 
 
 @pytest.fixture

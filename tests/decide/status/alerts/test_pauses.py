@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import may_still_be_true
+from dnslb.alerts.resolution import unresolved_reason
 from tests.decide.controller_sim import ControllerSim, make_balancer
 from tests.decide.status.alerts.outage_setup import API, WWW, fail_endpoints, healthy_sim
 
@@ -34,7 +34,7 @@ def test_pause_warns_until_the_failed_address_recovers(scope):
     sim.vote_all({B: "up"})
     sim.wait(60)
     assert pause_alert(sim).severity == "info"
-    assert not may_still_be_true(sim.status, alert.key, frozenset({B}))
+    assert not unresolved_reason(sim.status, alert.key, frozenset({B}))
 
 
 def test_one_warning_covers_all_names_of_a_dual_stack_server():
@@ -94,9 +94,9 @@ def test_unknown_health_or_a_total_outage_does_not_resolve_the_warning(votes):
     addresses = problems_by_key(sim.status)[key].addresses
     sim.vote_all(votes)
     sim.wait(5)
-    assert may_still_be_true(sim.status, key, addresses)
+    assert unresolved_reason(sim.status, key, addresses)
     assert sim.command("resume").ok
-    assert not may_still_be_true(sim.status, key, addresses)
+    assert not unresolved_reason(sim.status, key, addresses)
 
 
 def test_paused_name_without_a_healthy_server_is_critical():
