@@ -15,6 +15,7 @@ from dnslb.compat.replicated_facts import FactsUpdate
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
+from dnslb.model.caches import clearable_cache
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import CommandRecord
 from dnslb.model.state.facts import Facts
@@ -179,6 +180,7 @@ def encode_auto_checks(
     }
 
 
+@clearable_cache(256)  # Each commit encodes all checks, and the names of a server have equal ones.
 def _to_targets(stored_check: StoredAutoCheck) -> tuple[Target, ...]:
     check = stored_check.way
     header = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
@@ -198,6 +200,7 @@ def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredA
     return auto_checks_by_name
 
 
+@clearable_cache(256)
 def _to_auto_check(header: Target, *passed_targets: Target) -> StoredAutoCheck:
     check = AutoCheck(header.protocol or "https", header.port, header.priority, header.name)
     return StoredAutoCheck(check, tuple(target.host for target in passed_targets))

@@ -40,6 +40,10 @@ class PendingPages:
         self._positions: Collection[int] = ()
         self._overdue_mono = math.inf
 
+    @property
+    def lacks_results(self) -> bool:
+        return bool(self._positions)
+
     def update(
         self,
         health: BalancerHealth,

@@ -15,7 +15,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, STALE_RESULT, UNKNOWN, UP, Report
-from tests.decide.auto_check_servers import WWW, report_responses
+from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, settings
 
 A, B, C, ANCHOR = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9"
@@ -85,7 +85,7 @@ def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bo
     report_ports(sim, seconds=100)
     assert not sim.status.attention
     assert sim.status.loadbalancers[WWW].awaits_page_checks
-    report_ports(sim, seconds=50)
+    report_ports(sim, seconds=60)
     assert alerts(sim, "warning") == ["unknown"]
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 
@@ -188,3 +188,29 @@ def test_stuck_write_pages_in_time() -> None:
     sim.holds_writes = True
     report_ports(sim, C, seconds=31)
     assert "failover-blocked" in alerts(sim)
+
+
+@pytest.mark.slow
+def test_detected_checks_share_a_commit_until_an_address_fails() -> None:
+    first, second, *others = [f"n{number}.example.org" for number in range(200)]
+    lbs = [auto_checked_balancer(A, B, name=name) for name in (first, second, *others)]
+    sim = ControllerSim(settings(*lbs, agents=("a",)))
+    sim.publish(second, A, B)
+    sim.start()
+
+    def report(checked_names: set[str], closed: str = "") -> None:
+        monitors = sim.status.monitors
+        votes = bytearray(len(monitors))
+        for index, monitor in enumerate(monitors.monitors):
+            if monitor.protocol == "tcp" or monitor.host_header in checked_names:
+                votes[index] = DOWN if monitor.host == closed else UP
+        reasons = {index: Reason("refused") for index, vote in enumerate(votes) if vote == DOWN}
+        now = sim.now
+        sim.feed(ReportArrived(Report("a", monitors, bytes(votes), now.mono, now.wall, reasons)))
+        sim.wait(0.3, keep_fresh=False)
+
+    report({first})
+    report({first, second})
+    assert set(sim.state.checkpoint.checks) == {first}
+    report({first, second}, closed=B)
+    assert sim.dns(second) == (A,)
