@@ -134,8 +134,12 @@ class Program:
 
     @property
     def resident_mb(self) -> float:
-        page_counts = [Path(f"/proc/{p.pid}/statm").read_text().split()[1] for p in self._processes]
-        return sum(map(int, page_counts)) * os.sysconf("SC_PAGE_SIZE") / 1e6
+        return sum(map(resident_mb, self.pids))
+
+
+def resident_mb(pid: int) -> float:
+    page_count = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    return page_count * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
 def cpu_s(pid: int) -> float:
