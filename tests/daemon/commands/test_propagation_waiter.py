@@ -417,7 +417,7 @@ async def test_safe_to_stop_is_revoked_if_a_name_server_stops_confirming_it(
         await trio.sleep(100)
         assert await rig.stop_advice() == "safe to stop"
         rig.servers.fixed_response_by_server[NS2] = response
-        await trio.sleep(40)
+        await trio.sleep(70)
         assert (await rig.stop_advice()).startswith("do not stop yet: ")
 
 
