@@ -91,7 +91,8 @@ def _server_columns(formatter: RowFormatter) -> Sequence[Column]:
         Column("state", 13),
         Column("age", 4, 1, True),
         Column("in DNS", 2 * len(f"{len(formatter.model.lbs):,}") + 4, aligns_right=True),
-        Column("cause", 0, 3, is_prose=True),
+        # Any narrower, and "safe to stop in 51s" could be cut to "safe to stop".
+        Column("cause", 0, 3, min_width=20, is_prose=True),
     )
 
 

@@ -104,6 +104,9 @@ def client_impact_lines(
         is_cut = history_cut_at(model.changes) is not None
         if cache_note := describe_cached_failures(model.changes, context.now_s, is_cut=is_cut):
             text = cache_note
+        elif addresses := model.servers.stopped_too_early():
+            servers_text = address_list(addresses, ITEMS_SHOWN_MAX)
+            text = f"clients may be affected: resolvers may cache {servers_text} (drained and down)"
         elif all(alert["severity"] == "info" for alert in status["attention"]):
             text += "" if is_dns_confirmed else " (not confirmed by the name servers)"
             tone = "ok" if is_dns_confirmed else ""

@@ -68,6 +68,15 @@ class ServerIndex:
         servers = filter(None, map(self.find, self._stop_advice))
         return {server["address"]: server["stop"] for server in servers if "stop" in server}
 
+    def stopped_too_early(self) -> list[str]:
+        """Return the drained servers that fail a check while resolvers may still return them."""
+        return [
+            address
+            for address, advice in sorted(self.stop_advice().items())
+            if advice["cached_seconds"]
+            if any(lb.rows[index].state == "down" for lb, index in self._index()[address])
+        ]
+
     def __len__(self) -> int:
         if self._count is None:
             self._count = len(set[str]().union(*(lb.address_counts for lb in self._lbs.values())))

@@ -92,6 +92,10 @@ class FormScreen(OverlayScreen):
         self._hidden_advanced = {field.name: field for field in form.fields if field.is_advanced}
         self.evaluation: FormEvaluation | None = None
 
+    @property
+    def is_submitted(self) -> bool:
+        return self._state in ("sent", "done")
+
     def compose(self) -> ComposeResult:
         with Vertical(classes="form") as box:
             box.border_title = self.form.title

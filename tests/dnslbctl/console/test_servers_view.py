@@ -11,6 +11,8 @@ from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.model.views.drain_progress import DrainProgress
 from dnslb.model.views.status import LogEntry, OpenIncident
 from dnslbctl.client import Client
+from tests.decide.controller_sim import make_balancer
+from tests.decide.overrides.harness import WWW, settle, start
 from tests.dnslbctl.console.actions import submit
 from tests.dnslbctl.console.driver import run_console
 from tests.dnslbctl.shared_servers import FAILED, HEALTHY, outage, serving
@@ -208,3 +210,17 @@ def test_steered_name_is_listed_with_its_pools(daemon):
         await driver.wait_text("CONFIGURED SHARE", "it works")
 
     run_console(daemon.path, scenario)
+
+
+def test_impact_names_a_server_that_was_stopped_during_its_countdown(tmp_path):
+    sim = start(make_balancer(WWW, HEALTHY, *FAILED))
+    sim.command("drain", FAILED[0])
+
+    async def scenario(driver):
+        await driver.wait_text(f"resolvers may cache {FAILED[0]}", "safe to stop in 51s")
+        served.daemon.fake_ops.drains = {FAILED[0]: DrainProgress(cached_s=0)}
+        await driver.wait_text("none known")
+
+    with serving(settle(sim, FAILED[0]), tmp_path / "s") as served:
+        served.daemon.fake_ops.drains = {FAILED[0]: DrainProgress(cached_s=51)}
+        run_console(served.daemon.path, scenario)
