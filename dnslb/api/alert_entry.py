@@ -67,6 +67,9 @@ class Entry(NamedTuple):
     is_polled: bool = False
     """Whether a Raft leader fetches it from its member, and sends it on that member's behalf."""
     is_shared: bool = False
-    """Whether it applies to every member, although the daemon of only one raises it."""
+    """Whether a Raft leader relays it to the followers, although its controller does not raise it.
+
+    Alerts about a name, a zone or a provider are relayed in any case.
+    """
     skips_hold_down: bool = False
     """Whether it opens an incident at once, because it already stands for recurring failures."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import compress
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import MORE, alert_title
+from dnslb.api.alert_visibility import AlertLink, visibility
 from dnslbctl.text.display_terms import SEVERITY_STYLES, RenderContext
 from dnslbctl.text.output import Line, Terminal, age_of, paragraph, sanitize
 
@@ -26,17 +28,11 @@ An endpoint failure is not an outage, and the advice of "released" is to release
 def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
     """Return the root-cause alerts, omitting those that are only an effect of another.
 
-    Alike alerts are grouped into one.
-    A notice does not hide a warning or a critical alert, because the headline counts those.
+    An effect that is more severe than its cause is listed too. Alike alerts are grouped into one.
     """
-    roots = [alert for alert in status["attention"] if not alert.get("part_of")]
-    notices = {alert["subject"] for alert in roots if alert["severity"] == "info"}
-    notices -= {alert["subject"] for alert in roots if alert["severity"] != "info"}
-    return grouped(
-        alert
-        for alert in status["attention"]
-        if not (cause := alert.get("part_of")) or (cause in notices and alert["severity"] != "info")
-    )
+    alerts = status["attention"]
+    links = [AlertLink(a["severity"], a["subject"], a.get("part_of")) for a in alerts]
+    return grouped(compress(alerts, visibility(links)))
 
 
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:

@@ -56,7 +56,7 @@ def make_handler(
 
     async def collect_families() -> Iterator[Family | Histogram]:
         servers = await server_figures.get(status.value)
-        current_status = replace(status.value, lease=get_lease())
+        current_status = replace(status.value.with_own_alerts(), lease=get_lease())
         return collect_metrics(
             current_status, cluster(), counters, build_info, clock.now(), servers
         )

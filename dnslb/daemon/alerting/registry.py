@@ -7,18 +7,18 @@ alerts. Each is cleared when its cause goes away.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from dnslb.alerts.follower_view import alerts_to_report, alerts_to_show
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
 from dnslb.model.caches import CacheKey
 from dnslb.model.views.status import (
     NO_FACTS,
-    OUTAGE,
     AlertFacts,
+    RelayedAlerts,
     Severity,
     Status,
     StatusAlert,
@@ -27,10 +27,8 @@ from dnslb.model.views.status import (
 from dnslb.ports import Alerts
 
 CONFIG_REFUSED = Kind.CONFIG_REFUSED
-_SAME_OUTAGE_WINDOW_S = 5.0
-"""If this instance notices an outage at most this many seconds after the leader did, both count as
-the same outage.
-"""
+_SHARED_SCOPES = ("name", "zone", "provider")
+"""Alerts about these apply to every member, whichever raises them."""
 
 
 class ActiveAlerts:
@@ -45,7 +43,12 @@ class ActiveAlerts:
         self._on_change = on_change
         self._alerts: dict[AlertKey, StatusAlert] = {}
         self._merge_inputs = CacheKey()
-        self._merged_alerts: tuple[StatusAlert, ...] = ()
+        self._relayed = RelayedAlerts()
+        self._relayed_by_key: dict[AlertKey, StatusAlert] = {}
+        # The results of the last merge.
+        self._controller_keys: set[AlertKey] = set()
+        self._shown_alerts: tuple[StatusAlert, ...] = ()
+        self._reported_alerts: tuple[StatusAlert, ...] | None = None
 
     def put(
         self,
@@ -56,10 +59,9 @@ class ActiveAlerts:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        old_alert = self._alerts.get(AlertKey(kind, subject))
-        since_wall = self._wall_clock() if old_alert is None else old_alert.since_wall
+        since_wall = self._since_wall(AlertKey(kind, subject))
         alert = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
-        if alert != old_alert:
+        if alert != self._alerts.get(alert.key):
             self._alerts = {**self._alerts, alert.key: alert}
             self._on_change()
 
@@ -73,37 +75,47 @@ class ActiveAlerts:
             self._alerts = remaining_by_key
             self._on_change()
 
-    def merge_into(self, status: Status) -> Status:
-        """Return ``status`` with the daemon's alerts merged in, most urgent first.
+    def set_relayed(self, relayed: RelayedAlerts) -> None:
+        """Replace the leader's alerts, which stay apart from this instance's own."""
+        alerts = tuple(a._replace(since_wall=self._since_wall(a.key)) for a in relayed.alerts)
+        relayed = relayed._replace(alerts=alerts)
+        if relayed != self._relayed:
+            self._relayed = relayed
+            self._relayed_by_key = {alert.key: alert for alert in alerts}
+            self._on_change()
 
-        The leader knows more about an outage, so its outage alert replaces this instance's.
-        """
-        if self._merge_inputs.update(status.attention, self._alerts):
-            self._merged_alerts = self._merge_alerts(status)
-        return replace(status, attention=self._merged_alerts)
+    def _since_wall(self, key: AlertKey) -> float:
+        old_alert = self._alerts.get(key) or self._relayed_by_key.get(key)
+        return self._wall_clock() if old_alert is None else old_alert.since_wall
+
+    def merge_into(self, status: Status) -> Status:
+        """Return ``status`` with the daemon's and the leader's alerts, most urgent first."""
+        if self._merge_inputs.update(status.attention, self._alerts, self._relayed):
+            self._merge_alerts(status)
+        return replace(status, attention=self._shown_alerts, own_attention=self._reported_alerts)
 
     def without_local_alerts(self, alerts: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
-        return [
-            alert
-            for alert in alerts
-            if entry_of(alert.kind).is_shared or alert.key not in self._alerts
-        ]
+        shared_keys = self._controller_keys.union(k for k in self._alerts if _is_shared(k.kind))
+        return [alert for alert in alerts if alert.key in shared_keys]
 
-    def _merge_alerts(self, status: Status) -> tuple[StatusAlert, ...]:
-        outage_start_times = [
-            alert.since_wall for alert in self._alerts.values() if alert.kind == OUTAGE
-        ]
-        same_outage_until_wall = max(outage_start_times, default=-math.inf) + _SAME_OUTAGE_WINDOW_S
-        kept_keys = {
-            alert.key
-            for alert in status.attention
-            if alert.kind != OUTAGE or alert.since_wall > same_outage_until_wall
-        }
-        alerts = [alert for alert in status.attention if alert.key in kept_keys]
-        alerts += (alert for key, alert in self._alerts.items() if key not in kept_keys)
-        alerts.sort(key=alert_sort_key)
-        return tuple(link_to_root_causes(alerts, status.zones))
+    def _merge_alerts(self, status: Status) -> None:
+        self._controller_keys = {alert.key for alert in status.attention}
+        own = list(status.attention)
+        own += (alert for key, alert in self._alerts.items() if key not in self._controller_keys)
+        shown = alerts_to_show(own, self._relayed)
+        reported = alerts_to_report(own, self._relayed)
+        self._shown_alerts = _sorted_and_linked(shown, status)
+        self._reported_alerts = None if reported == shown else _sorted_and_linked(reported, status)
+
+
+def _is_shared(kind: str) -> bool:
+    entry = entry_of(kind)
+    return entry.is_shared or entry.scope in _SHARED_SCOPES
+
+
+def _sorted_and_linked(alerts: Iterable[StatusAlert], status: Status) -> tuple[StatusAlert, ...]:
+    return tuple(link_to_root_causes(sorted(alerts, key=alert_sort_key), status.zones))
 
 
 class ProviderAlerts:

@@ -69,29 +69,6 @@ def test_instance_local_alerts_are_not_shared_with_other_members() -> None:
     assert kinds == {"server-silent", "released"}
 
 
-def test_leader_outage_alert_replaces_local_one() -> None:
-    alerts = ActiveAlerts(lambda: 100.0, lambda: None)
-    alerts.put("critical", "outage", "192.0.2.1", "2 withdrawn, 1 held", "approve")
-    own_alert = StatusAlert(
-        "info", "outage", "192.0.2.1", 50.0, "2 withdrawn, 1 in DNS", "endpoints"
-    )
-    # Another address may be the first that this instance saw fail.
-    for local_alert in (
-        own_alert,
-        own_alert._replace(subject="192.0.2.7"),
-        own_alert._replace(since_wall=104.0),
-    ):
-        (alert,) = alerts.merge_into(replace(empty_status(), attention=(local_alert,))).attention
-        assert (alert.severity, alert.sentence) == ("critical", "2 withdrawn, 1 held")
-    new_alert = own_alert._replace(subject="192.0.2.9", since_wall=160.0)
-    merged_alerts = alerts.merge_into(
-        replace(empty_status(), attention=(own_alert, new_alert))
-    ).attention
-    assert {alert.subject for alert in merged_alerts} == {"192.0.2.1", "192.0.2.9"}, (
-        "the leader will tell"
-    )
-
-
 async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     healthy_zone = ZoneView("example.org", None, None, False, 0, None, None)
     failing_zone = replace(healthy_zone, name="example.net", failure_count=6)

@@ -26,6 +26,7 @@ from dnslb.election.raft.status.connectivity import (
 from dnslb.election.raft.status.leader_changes import LeaderTracker
 from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S
 from dnslb.election.raft.status.members import MemberViewBuilder
+from dnslb.model.views.status import StatusAlert
 
 UNREACHABLE_ALERT_S = 10.0
 """How long a member may be unreachable from the leader before an alert fires."""
@@ -197,7 +198,9 @@ class PeerAlertEvaluator:
         if self._no_tolerance_alert is not None:
             alerts[Kind.RAFT_NO_RESERVE, "cluster"] = self._no_tolerance_alert
 
-    def keep_unresolved_member_alerts(self, alerts_by_key: AlertsByKey, now: float) -> None:
+    def keep_unresolved_member_alerts(
+        self, alerts_by_key: AlertsByKey, relayed: Sequence[StatusAlert], now: float
+    ) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
 
         Only a leader raises them, and a new one only after `UNREACHABLE_ALERT_S`. Dropping them in
@@ -210,8 +213,11 @@ class PeerAlertEvaluator:
             for peer, alert in self._unreachable_alerts_by_peer.items():
                 if peer not in responsive_peers and member.configuration.member(peer) is not None:
                     alerts_by_key.setdefault((Kind.RAFT_SILENT, peer), alert)
+        relayed_by_key = {
+            a.key: AlertText(a.severity, a.sentence, a.next, a.facts) for a in relayed
+        }
         self._unreachable_alerts_by_peer = {
             peer: alert
-            for (kind, peer), alert in alerts_by_key.items()
+            for (kind, peer), alert in (*alerts_by_key.items(), *relayed_by_key.items())
             if kind == Kind.RAFT_SILENT and peer != self._id
         }

@@ -28,7 +28,7 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
         if is_restarted:
             await cluster.kill(daemon_c)
             await trio.sleep(5)
-            daemon_c.alerts_by_key.clear()
+            daemon_c.own_alerts_by_key.clear()
             await cluster.open("c")
         await trio.sleep(0.5)
         await daemon_a.run_raft_command("remove_server", "c", "0", author="eve")
@@ -66,7 +66,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
         log_index_of(await daemon_a.run_raft_command("remove_server", "c", "0", author="eve"))
         await daemon_a.run_raft_command("leadership_transfer")
         successor = await cluster.wait_for_lease_holder(excluded_name="a")
-        daemon_c.alerts_by_key.clear()
+        daemon_c.own_alerts_by_key.clear()
         await cluster.open("c")
         await trio.sleep(10)
         alert_text = daemon_c.alerts_by_key["raft-removed", "c"]
