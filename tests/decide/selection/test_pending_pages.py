@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.recovery import may_still_be_true
+from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
@@ -163,7 +163,7 @@ def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
     sim.holds_writes = True
     report_ports(sim, C)
     assert sim.status.loadbalancers[WWW].desired == (A, B)
-    assert may_still_be_true(sim.status, AlertKey("all-down", WWW), frozenset())
+    assert unresolved_reason(sim.status, AlertKey("all-down", WWW), frozenset())
     assert not sim.command("drain", A).ok
 
 
