@@ -162,7 +162,7 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier.collect_incidents(20, should_deliver=False)
     (notification,) = notifier.log.due_messages(notifier.sim.now)
     assert notification.alerts[0].severity == "critical"
-    assert f" failing. {WWW} is down" in notification.alerts[0].sentence
+    assert f" failing, so {WWW} is down" in notification.alerts[0].sentence
 
 
 @pytest.mark.slow

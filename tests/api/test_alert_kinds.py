@@ -30,7 +30,7 @@ affected, and gives its next step:
 ```console
 $ dnslbctl status --check
 ✗ CRITICAL  outage, alert raised 23s ago
-    192.0.2.1 and 192.0.2.2 are failing. www.example.org is down: both endpoints failed; their \
+    192.0.2.1 and 192.0.2.2 are failing, so www.example.org is down: both endpoints failed; their \
 addresses stay in DNS as a last resort. Last check of 192.0.2.1: connection refused
     → next: dnslbctl why www.example.org
 ```

@@ -97,7 +97,7 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
 
 def details(sentence: str) -> str:
     """Return an outage's text without its list of servers, which test_outage_servers.py checks."""
-    return re.sub(r"^.*? (is|are) failing.*?\. ", "", sentence)
+    return re.sub(r"^.*? (is|are) failing.*?(\.|, so) ", "", sentence)
 
 
 def outage_details(sim: ControllerSim) -> list[str]:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.api.text import first_sentence
 from dnslb.model.views.status import StatusAlert
-from tests.decide.controller_sim import ControllerSim
+from tests.decide.controller_sim import ControllerSim, make_balancer
+from tests.decide.overrides import harness
 from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
 
 
@@ -19,7 +21,7 @@ def outages(sim: ControllerSim) -> list[StatusAlert]:
         (1, 1, f"{FIRST} in n000.example.org failed"),
         (2, 1, f"{FIRST} in n000.example.org and n001.example.org failed"),
         (1, 2, f"{FIRST} and {SECOND} are failing. 2 of 3 endpoints in n000"),
-        (1, 3, f"{FIRST}, {SECOND} and {THIRD} are failing. n000.example.org is down"),
+        (1, 3, f"{FIRST}, {SECOND} and {THIRD} are failing, so n000.example.org is down"),
         (6, 1, f"1 of 3 servers is failing: {FIRST}. 6 of 18 endpoints failed"),
         (6, 2, f"2 of 3 servers are failing: {FIRST} and {SECOND}. 12 of 18 endpoints failed"),
     ],
@@ -48,3 +50,13 @@ def test_next_step_lists_at_most_five_ids() -> None:
     (alert,) = outages(shared_servers_sim(6, FIRST, SECOND))
     assert alert.next.endswith(f"dnslbctl approve --withdrawals {FIRST} {SECOND}")
     assert len(alert.facts.held_ids) == 6
+
+
+@pytest.mark.parametrize("other_count", [1, 6])
+def test_cause_has_the_name_that_is_down_and_only_its_servers(other_count: int) -> None:
+    others = (make_balancer(f"n{index}.example.org", *SERVERS) for index in range(other_count))
+    sim = harness.start(make_balancer("www.example.org", SECOND), *others)
+    (alert,) = outages(harness.settle(sim, FIRST, SECOND))
+    cause = first_sentence(alert.sentence)
+    assert cause.startswith(f"{SECOND} is failing, so www.example.org is down")
+    assert FIRST not in cause
