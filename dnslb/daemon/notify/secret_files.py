@@ -48,7 +48,8 @@ class SecretRereader:
     async def heartbeat(self, config: NotifyConfig) -> NotifyConfig:
         if config.heartbeat is None or config.heartbeat.file is None:
             return config
-        return replace(config, heartbeat=await self._reread(_reread_http_url, config.heartbeat))
+        url = await self._reread(_reread_http_url, config.heartbeat)
+        return replace(config, heartbeat=url)
 
     async def _reread(self, reread: Callable[[T], T], old_value: T) -> T:
         try:
