@@ -6,7 +6,7 @@ Each event describes its incident completely, because a reader may not have the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 
 from msgspec import UNSET
 
@@ -26,6 +26,12 @@ def known_impact(incident: Incident) -> bool | None:
     kinds = {incident.kind, *(alert.kind for alert in incident.problems)}
     is_possible = any(entry_of(kind).may_affect_clients for kind in kinds)
     return None if is_possible or incident.affects_clients is UNSET else False
+
+
+def affected_names(incident: Incident, lb_names: Container[str]) -> frozenset[str]:
+    """Return the load balancers that an incident's current alerts are about."""
+    keys = (alert.key for alert in incident.problems)
+    return frozenset(key.name for key in keys if key.name in lb_names)
 
 
 def incident_fields(incident: OpenIncident) -> dict[str, object]:
@@ -49,9 +55,13 @@ class IncidentEventLogger:
 
     def observe(self, incidents: Iterable[OpenIncident]) -> None:
         previous = self._incidents
-        self._incidents = {incident.id: incident for incident in incidents}
-        for incident in self._incidents.values():
-            old = previous.pop(incident.id, None)
+        self._incidents = {}
+        for current in incidents:
+            incident = current
+            if (old := previous.pop(incident.id, None)) is not None:
+                # The resolution also concerns the names that recovered earlier.
+                incident = current._replace(names=old.names | current.names)
+            self._incidents[incident.id] = incident
             if old is None:
                 self._log("opened", incident, incident.summary)
             elif SEVERITIES.index(incident.severity) < SEVERITIES.index(old.severity):
@@ -65,4 +75,10 @@ class IncidentEventLogger:
 
     def _log(self, phase: str, incident: OpenIncident, detail: str) -> None:
         message = f"{incident.id} {phase} ({incident.severity}): {first_sentence(detail)}"
-        self._record_event(INCIDENT_EVENT, message, phase=phase, **incident_fields(incident))
+        self._record_event(
+            INCIDENT_EVENT,
+            message,
+            phase=phase,
+            names=sorted(incident.names),
+            **incident_fields(incident),
+        )

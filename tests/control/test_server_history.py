@@ -144,3 +144,12 @@ def test_failure_is_listed_beside_the_incidents_unless_one_describes_it():
 def test_events_match_only_the_whole_name_or_address(subject, message, matches):
     status = make_status(make_lb_view("www.example.org", ep(f"tcp://{ADDRESS}:80")))
     assert event_filter(subject, status)(LogEntry(0, "applied", message, {})) == matches
+
+
+def test_incident_is_an_event_only_of_its_own_names():
+    endpoint = ep(f"tcp://{ADDRESS}:80")
+    status = make_status(*(make_lb_view(f"{label}.example.org", endpoint) for label in "ab"))
+    incident = INCIDENT._replace(names=frozenset({"a.example.org"}))
+    entries = incident_log((100, [incident]), (150, [INCIDENT]), (200, []))
+    assert [*map(event_filter("a.example.org", status), entries)] == [True, True]
+    assert not any(map(event_filter("b.example.org", status), entries))

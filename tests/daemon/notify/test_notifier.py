@@ -9,6 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S
+from dnslb.alerts.incident_events import affected_names
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.api.alert_key import AlertKey
 from dnslb.config.tables.notify import NotifyConfig
@@ -535,3 +536,13 @@ async def test_incident_is_listed_without_impact_only_if_its_alerts_rule_that_ou
         member.fire((kind, "www"))
         await trio.sleep(2 * CRITICAL_DELAY_S)
         assert [i.affects_clients for i in member.notifier.open_incidents] == [impact]
+
+
+async def test_open_incident_has_the_names_of_its_alerts(autojump_clock: MockClock) -> None:
+    _, name = ALL_DOWN_KEY
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        ((_, incident),) = member.notifier.tracker.open_incidents()
+        assert affected_names(incident, {name, "other.example.org"}) == {name}
+        assert not affected_names(incident, {"other.example.org"})
