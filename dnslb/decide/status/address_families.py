@@ -12,7 +12,7 @@ from dnslb.model.views.ipv4_loss import Ipv4Loss, has_only_ipv6
 
 
 def find_ipv4_loss(
-    candidates: Sequence[AddressCandidate], addresses_in_use: Collection[str]
+    candidates: Sequence[AddressCandidate], addresses_in_use: Collection[str], *, is_dns_known: bool
 ) -> Ipv4Loss | None:
     """Return why none of the desired or published ``addresses_in_use`` is an IPv4 address.
 
@@ -21,6 +21,8 @@ def find_ipv4_loss(
     if not has_only_ipv6(addresses_in_use):
         return None
     ipv4 = by_family(candidates)["A"]
+    if not is_dns_known and any(c.state == "unknown" for c in ipv4):
+        return None  # That address may be serving, in an A record that this instance has not read.
     priorities_in_use = (c.priority for c in candidates if c.address in addresses_in_use)
     priority_in_use = max(priorities_in_use, default=math.inf)
     if all(min(c.listed_priorities) > priority_in_use for c in ipv4):
