@@ -692,7 +692,7 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_incident",
         "One series per open incident (up to 100 per scope), with the number of its alerts. The "
-        "labels change only if a warning becomes critical.",
+        "labels change only if a warning becomes critical, or a first name goes down.",
         lambda s: incident_series(s.counters.get_incidents()),
         labels=INCIDENT_LABELS,
     ),
@@ -706,7 +706,8 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_incident_worsened",
-        "1 for each open incident that began to affect clients after it had opened.",
+        "1 for each open incident that began to affect clients, or first included a name that "
+        "is down, after it had opened.",
         lambda s: worsened_series(s.counters.get_incidents()),
         labels=("id",),
     ),
