@@ -78,8 +78,8 @@ async def _check(client: DnsQueryClient, server: NameServer, probe: SteeringProb
         if isinstance(answer, Records) and answer.cname and _points_to_pool(answer, probe)
     }
     for target in sorted(targets):
-        if problem := await _follow_cname(client, server, probe, target):
-            return ServerFinding("wrong", f"{server} {problem}", ttl)
+        if pool_problem := await _follow_cname(client, server, probe, target):
+            return ServerFinding("wrong", f"{server} {pool_problem}", ttl)
     used_names = {pool.name for pool in probe.steered.used_pools}
     if unused_names := {target.name for target in targets} - used_names:
         problem = f"{server} still sends clients to {min(unused_names)}, which should get none"

@@ -42,7 +42,7 @@ def steered_ttl(
     status: Status, record: Record, answers_by_key: Mapping[RRsetKey, ServedAnswers]
 ) -> int:
     """Return for how long resolvers may cache a pool's address under a steered name; else 0."""
-    ttls = []
+    ttls: list[int] = []
     for view in _views_using(status, [record.name]):
         stored = status.steered_facts.get(view.steered.name, SteeredFacts())
         ttls += (view.address_ttl, stored.address_ttl)

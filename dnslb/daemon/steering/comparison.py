@@ -55,6 +55,8 @@ class Comparison:
     steered: SteeredName
     is_applied: bool | None = None
     """None until this leader has compared the records with the current table."""
+    zones: Sequence[str] = ()
+    """The providers' copies of the zone that the last read has covered."""
     has_had_records: bool = False
     returns_addresses: bool = False
     """Whether any provider's record returns addresses rather than a CNAME."""
@@ -124,6 +126,13 @@ class RecordComparer:
             by_name[steered.name] = comparison
         self._by_name.set(by_name)
 
+    def check_zones(self, steered: SteeredName, lookup: PoolLookup) -> None:
+        """Compare a name again if it has other zones now, as when a second provider is slower."""
+        comparison = self.get(steered.name)
+        zones = [zone.name for zone in lookup.zones_to_query(steered)]
+        if comparison and comparison.zones != zones:
+            comparison.invalidate()
+
     def forget(self, name: str) -> None:
         """Discard the result for a name that this instance does not watch at the moment."""
         if comparison := self.get(name):
@@ -154,6 +163,7 @@ class RecordComparer:
         comparison.due_mono = math.inf
         lookup = PoolLookup(self._status.value)
         zones = lookup.zones_to_query(comparison.steered)
+        comparison.zones = [zone.name for zone in zones]
         try:
             with trio.fail_after(READ_S_MAX):
                 readings = [await self._read(comparison.steered, zone, lookup) for zone in zones]

@@ -6,6 +6,7 @@ import hashlib
 import shlex
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
+from dnslb.api.text import join_limited
 from dnslb.errors import ProviderRefusal
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.records import RRset
@@ -69,6 +70,13 @@ class Route53Steering:
                         "alias to it; apply again once it has some"
                     )
                 records += aliases
+        current_sets = (r.raw for r in request.current.records if isinstance(r.raw, RecordSet))
+        old_targets = {rrset.alias_target for rrset in current_sets if rrset.alias_target}
+        if targets := sorted(old_targets.difference(request.steered.pool_names)):
+            notes.append(
+                f"resolvers cache the replaced alias for the TTL of {join_limited(targets)}, which "
+                "drain --wait may not know; let that TTL pass before you stop a server"
+            )
         return BuiltRecords(records, notes)
 
     async def is_applied(

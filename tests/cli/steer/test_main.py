@@ -91,3 +91,11 @@ def test_apply_says_until_when_drains_are_unsafe_if_it_cannot_notify_the_daemon(
     output = capsys.readouterr().out
     assert "may cache the previous records (TTL 3600)" in output
     assert f"warning: drains of {FRA_IP} are unsafe until 2" in output
+
+
+def test_plan_notes_the_unknown_ttl_of_a_replaced_alias(aws, capsys):
+    assert steer("apply", "--yes") == 0
+    config = Path("dnslb.toml")
+    config.write_text(config.read_text().replace(f', {{ name = "{NEW}", weight = 10 }}', ""))
+    assert steer("plan") == 0
+    assert f"the replaced alias for the TTL of {NEW}" in capsys.readouterr().out

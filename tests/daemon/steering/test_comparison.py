@@ -178,3 +178,13 @@ async def test_name_that_may_have_been_in_service_pages(
         case "watched":
             rig.watch.reconfigure([SteeredName(WWW, (Pool(FRA),))])
     assert await rig.serve(Records(), 21) == "broken"
+
+
+async def test_zone_that_is_found_later_is_compared_too(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    await rig.serve(TO_POOL)
+    (zone,) = rig.status.value.zones.values()
+    rig.status.set(replace(rig.status.value, zones={zone.name: zone, WWW: replace(zone, name=WWW)}))
+    await rig.serve(TO_POOL)
+    assert rig.provider.read_count == 2
