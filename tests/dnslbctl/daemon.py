@@ -105,12 +105,13 @@ class Daemon:
 
 @contextmanager
 def running_daemon(path: Path, status: Status, **options: object) -> Iterator[Daemon]:
-    """Run a `Daemon`. `FakeOperations` gets ``options``, except ``info`` and ``round_trip_s``."""
+    """Run a `Daemon`. `FakeOperations` gets the ``options`` that `Daemon` does not take."""
+    history: Any = options.pop("history", None)
     instance_info = options.pop("info", INSTANCE_INFO)
     assert isinstance(instance_info, InstanceInfo)
     get_round_trip_s: Any = options.pop("round_trip_s", no_round_trip)
     operations = FakeOperations(status, **options)  # type: ignore[arg-type]
-    daemon = Daemon(path, operations, instance_info, get_round_trip_s)
+    daemon = Daemon(path, operations, instance_info, get_round_trip_s, history=history)
     daemon.start()
     try:
         yield daemon

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -148,3 +149,21 @@ def test_listed_drain_can_be_repeated_although_no_endpoint_has_its_subject(
         assert main(["drain", subject, "--reason", "r", "--for", "1h"]) == 0
         assert main(["drain", "site:ams", "--reason", "r", "--for", "1h"]) == 1
         assert len(daemon.fake_ops.commands) == 1
+
+
+@pytest.mark.parametrize("command", ["availability", "servers", "endpoints", "why"])
+def test_number_can_be_part_of_a_name_but_an_address_cannot(
+    command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    name = "shop4711.192.0.2.1.example.org"
+    arguments = ["--socket", str(tmp_path / "s"), "--json", command]
+    status = make_status(make_lb_view(name, ep("tcp://192.0.2.1:80")))
+    journal = AsyncMock()
+    journal.query_availability.return_value = ([{"lb": name}], "")
+    journal.query_health.return_value = ([], "")
+    with running_daemon(tmp_path / "s", status, history=journal):
+        assert main([*arguments, "4711"]) == 0
+        assert ("192.0.2.1" if command == "servers" else name) in capsys.readouterr().out
+        if command == "availability":
+            main([*arguments, "192.0.2.1"])
+            assert "no data for 192.0.2.1 " in "".join(capsys.readouterr())
