@@ -318,19 +318,22 @@ class IncidentOracle(Grouping):
     def _continues(self, page: Page, earlier: Page) -> bool:
         """Return whether a page is about the last servers of a name whose withdrawal was held."""
         incident = self._incidents[earlier]
-        if not incident.is_only_held or incident.has_worsened or len(incident.servers_by_name) != 1:
-            return False
-        ((name, servers),) = incident.servers_by_name.items()
-        balancer = self._truth.balancers_by_name.get(name)
+        balancers = self._truth.balancers_by_name
+        names = words_of(page.title) & balancers.keys()
+        failed_pools = [
+            servers
+            for name, servers in incident.servers_by_name.items()
+            if self._model.is_certainly_down(name) and _servers_of(balancers[name]) == servers
+        ]
         return (
-            (earlier.title, page.title) == (f"withdrawal held ({name})", f"outage ({name})")
+            incident.is_only_held
+            and not incident.has_worsened
+            and page.title.startswith("outage ")
+            and any(_servers_of(balancers[name]) in failed_pools for name in names)
             and self._must_know(page.sender, earlier)
-            # Otherwise it may have ended, and its resolution may be waiting behind this page.
-            and page.sent_at - earlier.justified_at < PAGE_DEADLINE_S
-            and self._model.is_certainly_down(name)
-            and balancer is not None
-            and _servers_of(balancer) == servers
-            and not any(entry.override_kind for entry in balancer.listed_entries)
+            and not self._truth.overrides_by_target
+            # Later, the withdrawal of that name may have ended and left the page.
+            and page.sent_at - earlier.sent_at < RESOLVE_S
         )
 
     def _must_know(self, member: str, page: Page) -> bool:

@@ -145,7 +145,7 @@ ESCALATING_SCENARIO = Scenario(
 """A warning that becomes an outage."""
 BAD_DEPLOY_SCENARIO = Scenario(
     1,
-    (Name("www", (1, 2, 3)),),
+    tuple(Name(f"shop{number}", (1, 2, 3)) for number in range(4)),
     (
         Step("start", wait=70),
         Step("fail", 1, how="refused", wait=25),

@@ -200,4 +200,4 @@ def test_flapping_address_is_reported():
     for state in ("down", "up", "down"):
         sim.vote_all({A: state})
         sim.wait(5)
-    assert flapping_message(sim.status) == {"addresses": 1, "name": WWW, "address": A}
+    assert flapping_message(sim.status) == {"addresses": 1, "servers": 1, "name": WWW, "address": A}
