@@ -22,12 +22,14 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from textual.widget import Widget
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 
 from dnslbctl.pages.overview import BANNER_DELAY_S
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.tmux_viewer import SCREENSHOT_DIR_VAR, THEME_ENVIRONS, THEME_VAR
-from tests.system.ports import free_port
+from tests.system.ports import HOST, free_port
 from tests.system.providers.bind_deployment import bind_toml
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import Named, NamedZone
@@ -109,6 +111,7 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         )
         cluster = Cluster(directory, provider_toml=bind_toml(named, directory), lb_toml=lb_toml)
         stack.callback(cluster.close)
+        cluster.verify_servers = f"{HOST}:{named.port}"
         cluster.bootstrap()
 
         def published_count(name: str) -> int:
@@ -139,6 +142,9 @@ def capture_screenshot(screenshot: ScreenshotSpec, socket_path: Path) -> None:
         await driver.press(*screenshot.keys_after_text)
         await driver.wait_text(screenshot.expected_text)
         await asyncio.sleep(1)  # the agents' votes are fetched after the first paint
+        await driver.settle()
+        for widget in driver.console.screen.walk_children(Widget, with_self=True):
+            widget.refresh()  # The driver does not redraw what shows through a form.
         await driver.settle()
         svg = driver.console.export_screenshot(title="dnslbctl")
         (DIRECTORY / f"{screenshot.name}.svg").write_text(normalize_svg(svg))

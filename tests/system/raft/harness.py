@@ -88,6 +88,7 @@ class Cluster:
         lb_toml: str = "",
     ) -> None:
         self.directory = directory
+        self.verify_servers = "off"
         self.provider_toml = provider_toml
         self.cert_paths_by_member: dict[str, Path] = {}
         self.omitted_indexes_by_member: dict[str, set[int]] = {}
@@ -123,7 +124,8 @@ class Cluster:
             f'election = "raft"\nraft-profile = "{profile}"\n'
             f'instance-identifier = "{member_host.name}"\n'
             f'raft-address = "{member_host.address}"\nraft-dir = "{self.directory}"\n'
-            f'control-socket = "{member_host.socket}"\nverify-servers = "off"\n'
+            f'control-socket = "{member_host.socket}"\n'
+            f'verify-servers = "{self.verify_servers}"\n'
             f"port = {member_host.metrics_port}\n"
             f"zone-sync-interval-upload = 0.05\n{tls_toml}"
             f"{self.provider_toml.replace('{member}', member_host.name)}\n"

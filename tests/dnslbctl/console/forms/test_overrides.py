@@ -345,7 +345,8 @@ def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
                 await driver.press("escape")
                 assert driver.form_count == 0
                 proxy.resume()
-                await driver.wait_until(lambda: driver.notifications == ["✓ done"])
+                expected = "the summary (key 1) shows when the server may be stopped\n✓ done"
+                await driver.wait_until(lambda: driver.notifications == [expected])
 
             await run_console_async(path, scenario)
 
