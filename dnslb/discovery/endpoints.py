@@ -108,7 +108,7 @@ class EndpointDiscovery:
         self._files: dict[str, TargetFile[ListedTarget]] = {}
         self._lookup_limiter = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
         self._responded_sources: set[str] = set()
-        self._all_responded_event = trio.Event()
+        self._response_waiters = trio.lowlevel.ParkingLot()
         self._name_discovery = NameDiscovery(
             clock,
             self._alerts,
@@ -142,7 +142,7 @@ class EndpointDiscovery:
         """Wait until every discovery source has failed, or its results are in effect."""
         await self._name_discovery.is_settled.wait_value(bool)
         while not self._sources <= self._responded_sources:
-            await self._all_responded_event.wait()
+            await self._response_waiters.park()
 
     def configure(self, settings: Settings) -> None:
         self._name_discovery.configure(settings)
@@ -154,8 +154,7 @@ class EndpointDiscovery:
         self._loadbalancers = settings.loadbalancers
         for watch in self._watches.values():
             watch.set_loadbalancers(self._loadbalancers)
-        self._all_responded_event.set()
-        self._all_responded_event = trio.Event()
+        self._response_waiters.unpark_all()
         self._update_watched_sources()
 
     def set_leading(self, is_leader: bool) -> None:
@@ -256,7 +255,7 @@ class EndpointDiscovery:
             if problems or is_save_overdue or (targets and pending_since_mono is None):
                 self._responded_sources.add(source)
                 if self._sources <= self._responded_sources:
-                    self._all_responded_event.set()
+                    self._response_waiters.unpark_all()
             if watch is None:
                 await trio.sleep(POLL_INTERVAL_S)
                 continue

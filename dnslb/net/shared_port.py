@@ -196,22 +196,21 @@ class SharedPort:
         try:
             while self._handshake_waiters[-1] is not waiter or mono_s() < self._next_handshake_mono:
                 if self._handshake_waiters[-1] is not waiter:
-                    waiter.wakeup_event = trio.Event()
-                    await waiter.wakeup_event.wait()
+                    await waiter.wakeup.park()
                 else:
                     await trio.sleep_until(self._next_handshake_mono)
             self._next_handshake_mono = mono_s() + 1 / self._limits.handshakes_per_s
         finally:
             self._handshake_waiters.remove(waiter)
             if self._handshake_waiters:
-                self._handshake_waiters[-1].wakeup_event.set()
+                self._handshake_waiters[-1].wakeup.unpark_all()
 
 
 class _HandshakeWaiter:
     """A connection waiting for its TLS handshake. Instances are compared by identity."""
 
     def __init__(self) -> None:
-        self.wakeup_event = trio.Event()
+        self.wakeup = trio.lowlevel.ParkingLot()
 
 
 _DetectedProtocol = tuple[StreamHandler, trio.abc.Stream, bytes, PeerIdentity]

@@ -19,7 +19,7 @@ class Watchable(Generic[T]):
     def __init__(self, value: T) -> None:
         self._value = value
         self._revision = 0
-        self._change_event = trio.Event()
+        self._change_waiters = trio.lowlevel.ParkingLot()
 
     @property
     def value(self) -> T:
@@ -35,8 +35,7 @@ class Watchable(Generic[T]):
         """Replace the value and wake all waiters, even if the new value is equal to the old one."""
         self._value = value
         self._revision += 1
-        event, self._change_event = self._change_event, trio.Event()
-        event.set()
+        self._change_waiters.unpark_all()
 
     async def wait_changed(self, revision: int) -> T:
         """Wait until the revision differs from ``revision``, and return the current value.
@@ -46,7 +45,7 @@ class Watchable(Generic[T]):
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._revision == revision:
             while self._revision == revision:
-                await self._change_event.wait()
+                await self._change_waiters.park()
         else:
             await trio.lowlevel.cancel_shielded_checkpoint()
         return self._value
@@ -58,7 +57,7 @@ class Watchable(Generic[T]):
         """
         await trio.lowlevel.checkpoint()
         while not predicate(self._value):
-            await self._change_event.wait()
+            await self._change_waiters.park()
         return self._value
 
 

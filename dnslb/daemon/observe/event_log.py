@@ -35,7 +35,7 @@ class EventLog:
         self._entries: deque[LogEntry] = deque(maxlen=entries_max)
         self._snapshot: tuple[LogEntry, ...] | None = ()
         self._entry_count = 0
-        self._change_event = trio.Event()
+        self._change_waiters = trio.lowlevel.ParkingLot()
 
     @property
     def value(self) -> tuple[LogEntry, ...]:
@@ -52,8 +52,7 @@ class EventLog:
         self._entries.append(entry)
         self._snapshot = None
         self._entry_count += 1
-        change_event, self._change_event = self._change_event, trio.Event()
-        change_event.set()
+        self._change_waiters.unpark_all()
         level = _LOG_LEVEL_BY_EVENT_KIND.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
         fields.pop("names", None)  # There can be thousands.
@@ -65,5 +64,5 @@ class EventLog:
         """Wait until the revision differs from ``revision``, then return the buffered events."""
         await trio.lowlevel.checkpoint()
         while self._entry_count == revision:
-            await self._change_event.wait()
+            await self._change_waiters.park()
         return self.value

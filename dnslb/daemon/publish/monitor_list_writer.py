@@ -71,7 +71,7 @@ class MonitorListWorker:
         self._on_error = on_error
         self._get_jitter = jitter
         self._publish_request: PublishMonitorList | None = None
-        self._change_event = trio.Event()
+        self._wakeup = trio.lowlevel.ParkingLot()
         self._publish_scope: trio.CancelScope | None = None
         self._is_writer = False
         # The number of consecutive failed attempts, with whichever list.
@@ -89,7 +89,7 @@ class MonitorListWorker:
         If ``request`` has no fencing token, nothing is written until the next call.
         """
         self._publish_request = request
-        self._change_event.set()
+        self._wakeup.unpark_all()
         if self._publish_scope is not None:
             self._publish_scope.cancel()
 
@@ -105,14 +105,13 @@ class MonitorListWorker:
     async def run(self) -> None:
         """Maintain the monitor list until cancelled."""
         while True:
-            self._change_event = trio.Event()
             request = self._publish_request
             if request is not None and request.token is not None:
                 with trio.CancelScope() as self._publish_scope:
                     await self._keep_published(request, request.token)
                 self._publish_scope = None
             else:
-                await self._change_event.wait()
+                await self._wakeup.park()
 
     async def _keep_published(self, request: PublishMonitorList, token: FencingToken) -> None:
         while True:

@@ -135,7 +135,7 @@ class KubernetesElector:
         self._epoch = 0
         self._wakeup = trio.Event()
         self._claim_needed = trio.Event()
-        self._step_done = trio.Event()
+        self._step_waiters = trio.lowlevel.ParkingLot()
         self._failure_count = 0
         self._call_scope: trio.CancelScope | None = None
         self._last_clock_reading: Now | None = None
@@ -163,8 +163,7 @@ class KubernetesElector:
                     await self._wait(next_call.until_boot)
                 else:
                     await self._call_api(next_call)
-                self._step_done.set()
-                self._step_done = trio.Event()
+                self._step_waiters.unpark_all()
 
     def _update_stuck_alert(self) -> None:
         subject = self._identity.subject
@@ -429,7 +428,7 @@ class KubernetesElector:
         self._wakeup.set()
         with trio.move_on_after(election.timing.renew_deadline_s):
             while not election.has_left:
-                await self._step_done.wait()
+                await self._step_waiters.park()
             if election.holder == successor:
                 return
         raise CommandRefused(
@@ -457,7 +456,7 @@ class KubernetesElector:
         self._wakeup.set()
         with trio.move_on_after(RELEASE_TIMEOUT_S):
             while not self._election.has_left:
-                await self._step_done.wait()
+                await self._step_waiters.park()
 
 
 _NO_LEASE_TEXT = (
