@@ -39,6 +39,7 @@ from dnslb.net.dns.wire import (
     encode_query,
     sign_request,
 )
+from dnslb.net.error_causes import causes_of
 from dnslb.net.listeners import join_address
 
 _VALUES_SHOWN_MAX = 4
@@ -380,12 +381,7 @@ async def _exchange(
 
 
 def _to_query_failure(error: BaseException) -> QueryFailure:
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    error_code = error.errno if isinstance(error, OSError) else None
-    cause = error.__cause__
-    if error_code is None and cause is not None:
-        return _to_query_failure(cause)
+    error_code = next((cause.errno for cause in causes_of(error, OSError) if cause.errno), None)
     if error_code is None:
         return QueryFailure("closes the connection")
     reason = os.strerror(error_code).lower()

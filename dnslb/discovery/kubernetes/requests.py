@@ -21,10 +21,10 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
+from dnslb.net.http.retry_after import parse_retry_after
 from dnslb.net.kubernetes.request_response_types import (
     ApiResponse,
     error_message,
-    parse_retry_after,
 )
 
 PAGE_SIZE = 25

@@ -25,11 +25,11 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
+from dnslb.net.http.retry_after import parse_retry_after
 from dnslb.net.kubernetes.request_response_types import (
     ApiResponse,
     error_message,
     parse_json_object,
-    parse_retry_after,
     text_field,
 )
 

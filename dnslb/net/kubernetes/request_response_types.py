@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from typing import Any, NamedTuple, NoReturn, Protocol
 
@@ -14,7 +13,6 @@ from dnslb.model.sanitize_text import single_line, truncate
 BYTES_MAX = 10 * 1024 * 1024
 """The response size limit. An object has at most 1.5 MiB, and a JSON escape takes six bytes."""
 _MESSAGE_CHARS_MAX = 400
-_RETRY_AFTER_S_MAX = 3600.0
 _decoder = msgspec.json.Decoder(dict[str, Any])
 
 
@@ -78,15 +76,3 @@ def as_sentence(text: str) -> str:
     """Return ``text`` as one printable line of bounded length that ends with a period."""
     line = truncate(single_line(text[: _MESSAGE_CHARS_MAX * 2]), _MESSAGE_CHARS_MAX)
     return line if not line or line.endswith((".", "…", "!")) else line + "."
-
-
-def parse_retry_after(text: str) -> float | None:
-    """Parse a Retry-After value in seconds.
-
-    Dates are ignored: they depend on the server's clock.
-    """
-    try:
-        seconds = float(text)
-    except ValueError:
-        return None
-    return min(seconds, _RETRY_AFTER_S_MAX) if math.isfinite(seconds) and seconds >= 0 else None
