@@ -31,7 +31,7 @@ async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Pat
     async with trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await instance.ready.wait()
-        hold_down = instance.parts.notifier.tracker.hold_down
+        hold_down = instance.parts.alerting.notifier.tracker.hold_down
         for _ in range(round(WAIT_TIMEOUT_S / SAMPLE_S)):
             await trio.sleep(SAMPLE_S)
             if ALERT_KEY in hold_down.to_stored(Clock().now()):

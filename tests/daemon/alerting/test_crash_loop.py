@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from dnslb.config.load import load_config
 from dnslb.daemon.alerting.crash_loop import CrashLoopDetector
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.assembly.parts import _local_file
+from dnslb.daemon.assembly.alerting import _local_file
 from tests.daemon.sample_data import empty_status
 from tests.fake_clock import FakeClock
 from tests.generated.io_doubles import run_without_thread
