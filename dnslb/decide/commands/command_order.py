@@ -76,7 +76,7 @@ def accept_in_order(
     noop_effects = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
     if noop_effects and len(noop_effects) == len(effects):
         message = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
-        return replace(result, changes=(), override_edit=None, sentence=message)
+        return replace(result, changes=(), override_edit=None, outcome=message, notes=())
     if noop_effects and result.override_edit is not None:
         edit = result.override_edit.without([(e.lb, e.subject) for e in noop_effects])
         result = replace(result, override_edit=edit)

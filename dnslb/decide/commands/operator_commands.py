@@ -139,14 +139,13 @@ def _pause_updates(command: Command, context: CommandContext, now: Now) -> Accep
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     suffix = f" for {scope}" if scope else ""
     message = f"DNS updates{suffix} paused{expiry_suffix(command)}"
+    note = ""
     if (prev := context.operator.pauses.get(scope)) is not None:
-        message = (
-            f'DNS updates{suffix} were already paused by {prev.by} (reason "{prev.reason}"); '
-            "replaced that pause"
-        )
+        message = f'DNS updates{suffix} were already paused by {prev.by} (reason "{prev.reason}")'
+        note = "replaced that pause"
         if prev.expires_wall != command.expires_wall:
-            message += f" with one that lasts{expiry_suffix(command) or ' until resumed'}"
-    return AcceptedCommand((SetPause(pause),), message)
+            note += f" with one that lasts{expiry_suffix(command) or ' until resumed'}"
+    return AcceptedCommand((SetPause(pause),), message, notes=(note,))
 
 
 def _resume_updates(command: Command, context: CommandContext) -> AcceptedCommand:
@@ -158,7 +157,8 @@ def _resume_updates(command: Command, context: CommandContext) -> AcceptedComman
         if not scopes:
             names = _resolve_names_and_zones(scope, context)
             if (wider_pause := _covering_pause(names, pauses, context)) is not None:
-                raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider_pause)}")
+                cause, advice = _describe_wider_pause(wider_pause)
+                raise CommandRefused(f"{scope} is paused {cause}; {advice}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
         return AcceptedCommand((), "DNS updates are not paused, so there is nothing to resume")
@@ -168,7 +168,9 @@ def _resume_updates(command: Command, context: CommandContext) -> AcceptedComman
     remaining_by_scope = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
     names = context.resolve_names(scopes[0], {*context.balancers, *context.zones})
     if (wider_pause := _covering_pause(names, remaining_by_scope, context)) is not None:
-        message = f"{scope_list} is still paused {_describe_wider_pause(wider_pause)}"
+        cause, advice = _describe_wider_pause(wider_pause)
+        message = f"{scope_list} is still paused {cause}"
+        return AcceptedCommand((ClearPauses(scopes),), message, notes=(advice,))
     return AcceptedCommand((ClearPauses(scopes),), message)
 
 
@@ -183,10 +185,11 @@ def _covering_pause(
     return pause_by_scope.get(ANY_SCOPE)
 
 
-def _describe_wider_pause(pause: Pause) -> str:
+def _describe_wider_pause(pause: Pause) -> tuple[str, str]:
+    """Return why a name stays paused, and how to resume its updates."""
     resume_command = f"dnslbctl resume {pause.scope}".strip()
     scope_text = f"updates for {pause.scope}" if pause.scope else "all DNS updates"
-    return f"because {scope_text} are paused; to resume them, run {resume_command}"
+    return f"because {scope_text} are paused", f"to resume them, run {resume_command}"
 
 
 def _resolve_held_changes(command: Command, context: CommandContext) -> list[HeldChange]:
@@ -274,11 +277,12 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
     held_changes = _resolve_held_changes(command, context)
     rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
     description = join_limited(_describe_held_changes(held_changes))
-    message = f"rejected {description}; DNS is unchanged"
+    message = f"rejected {description}"
+    note = "DNS is unchanged"
     if kept := {a for h in held_changes if h.kind == "withdrawal" for a in h.addresses}:
-        message += f", so clients will keep getting {join_limited(sorted(kept))}"
+        note += f", so clients will keep getting {join_limited(sorted(kept))}"
     ids = tuple(h.id for h in held_changes)
-    return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids)
+    return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids, notes=(note,))
 
 
 def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -299,8 +303,8 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     if not (is_refused or context.resolve_names(name, owned_names)):
         return AcceptedCommand((change,), f"{name} is {text}")
     accepted = _release_name(command, context, now)
-    sentence = f"{accepted.sentence}; it is {text}"
-    return replace(accepted, changes=(*accepted.changes, change), sentence=sentence)
+    notes = (*accepted.notes, f"it is {text}")
+    return replace(accepted, changes=(*accepted.changes, change), notes=notes)
 
 
 def _release_name(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:

@@ -170,7 +170,7 @@ class EventLog:
             return
         text = f"{command.by} ran {command.kind}: {acceptance.sentence}"
         # A short outcome already names the command, unless there was nothing to do.
-        is_short = command.kind not in ("release", "learn") and "; " not in acceptance.sentence
+        is_short = command.kind not in ("release", "learn") and not any(acceptance.notes)
         if is_short and (acceptance.changes or acceptance.override_edit or acceptance.reread_zones):
             text = f"{acceptance.sentence} (by {command.by})"
         names = sorted(acceptance.lbs)
