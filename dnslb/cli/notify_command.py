@@ -30,9 +30,8 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError(
             "notify test: the configuration has no [notify] table, so no alerts are sent"
         )
-    for warning in config.warnings:
-        if ": notify" in warning:
-            print(f"dnslb: warning: {warning}", file=sys.stderr)
+    for warning in notify_config.warnings:
+        print(f"dnslb: warning: {warning}", file=sys.stderr)
     from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
     failures = []

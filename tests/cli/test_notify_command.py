@@ -50,6 +50,13 @@ def test_single_instance_without_heartbeat_gets_a_note(
     assert ("nobody is notified" in capsys.readouterr().err) != has_heartbeat
 
 
+def test_only_warnings_about_the_notify_table_are_printed(tmp_path, capsys):
+    setting = 'webhook-headers = { X-Team = "sre" }\n[octodns]\nclass = "unused.Provider"'
+    assert run_notify_test(tmp_path, "cat >/dev/null", setting) == 0
+    [warning] = [line for line in capsys.readouterr().err.splitlines() if "warning: " in line]
+    assert warning.endswith("notify.webhook-headers: has no effect without webhook")
+
+
 def test_failed_delivery_is_an_error(tmp_path):
     with pytest.raises(DnslbError, match="exited with 3"):
         run_notify_test(tmp_path, "exit 3")

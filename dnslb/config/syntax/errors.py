@@ -99,6 +99,16 @@ class ProblemCollector:
         is_in_cwd = self.file_path is not None and self.file_path.absolute().parent == Path.cwd()
         return (*messages, *(() if is_in_cwd else _relative_path_warnings(self._paths_by_name)))
 
+    @property
+    def warning_count(self) -> int:
+        """The number of warnings recorded so far."""
+        return len(self._warnings)
+
+    def warnings_after(self, skip_count: int) -> tuple[Problem, ...]:
+        """Return the warnings recorded after the first ``skip_count``, ordered by line."""
+        new_warnings = list(self._warnings)[skip_count:]
+        return tuple(sorted(new_warnings, key=_line_number))
+
     def pop_errors_after(self, keep_count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``keep_count``.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
@@ -22,7 +22,7 @@ from dnslb.config.tables.http_options import (
 )
 from dnslb.config.tables.receivers import RECEIVERS_MAX, Receiver, read_receivers
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, Problem
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
 from dnslb.net.system.programs import not_executable_reason
@@ -61,6 +61,8 @@ class NotifyConfig:
     remind_every_s: float | None = None
     failovers: bool = False
     """Whether each failover and recovery is notified, although it is no incident."""
+    warnings: tuple[Problem, ...] = field(default=(), compare=False, repr=False)
+    """Those of the configuration's warnings that are about this table."""
 
     @property
     def sends_alerts(self) -> bool:
