@@ -190,7 +190,9 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
                 by_key[key] = links[key] = _linked(by_key[key], cause_key, root.subject)
                 break
         effect = by_key[key]
-        for cause_key in cause_keys if effect.severity == "critical" else ():
+        if effect.severity != "critical":
+            continue
+        for cause_key in cause_keys:
             if by_key[cause_key].severity == "warning" and by_key[cause_key].part_of is None:
                 obstacle = _linked(by_key[cause_key], key, effect.part_of or effect.subject)
                 by_key[cause_key] = links[cause_key] = obstacle

@@ -67,8 +67,9 @@ class Requirement(NamedTuple):
 def host_requirements(config: Config, own_dir: Path = Path("/etc/dnslb")) -> list[Requirement]:
     """Return each requirement once. ``own_dir`` is where dnslb is configured. Reads no files."""
     requirements: list[Requirement] = []
-    for receiver in config.notify.receivers if config.notify else ():
-        requirements += _command(receiver.command, "send notifications", own_dir)
+    if config.notify:
+        for receiver in config.notify.receivers:
+            requirements += _command(receiver.command, "send notifications", own_dir)
     for provider_config in config.provider_configs:
         requirements += _provider_requirements(provider_config, own_dir)
     requirements += _check_requirements(config, own_dir)

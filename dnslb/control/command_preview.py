@@ -89,8 +89,9 @@ class _PreviewBuilder:
             forbids = outcomes[0].sentence
         else:
             forbids = "all of these commands would be refused"
-        for index in left_out if len(outcomes) > 1 else ():
-            self._warn(f"skipped: {outcomes[index].sentence}", self._commands[index].lb or "")
+        if len(outcomes) > 1:
+            for index in left_out:
+                self._warn(f"skipped: {outcomes[index].sentence}", self._commands[index].lb or "")
         return {
             "effects": self._effects,
             "forbids": forbids,
@@ -259,8 +260,9 @@ class _PreviewBuilder:
             self._needs_confirmation = True
         self._add_totals()
         causes = ((_why_site_stays(o), o.name) for o in names if o.selected & o.desired)
-        for cause, lbs in group_pairs(causes).items() if self._kind in _REMOVING_COMMANDS else ():
-            self._warn(f"the site stays in DNS for {_join(lbs)}: {cause}")
+        if self._kind in _REMOVING_COMMANDS:
+            for cause, lbs in group_pairs(causes).items():
+                self._warn(f"the site stays in DNS for {_join(lbs)}: {cause}")
         self._warn_about_holds()
 
     def _describe_servers(self) -> None:
@@ -315,10 +317,11 @@ class _PreviewBuilder:
         if any(outcome.withdrawn & self._addresses for outcome in names):
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add("the approval covers exactly these addresses and expires in ten minutes")
-        for outcome in names if len(names) > 1 else ():
-            removals = [f"-{address}" for address in sorted(outcome.withdrawn)]
-            additions = [f"+{address}" for address in sorted(outcome.added)]
-            self._add(" ".join(removals + additions) or "no DNS change", outcome.name)
+        if len(names) > 1:
+            for outcome in names:
+                removals = [f"-{address}" for address in sorted(outcome.withdrawn)]
+                additions = [f"+{address}" for address in sorted(outcome.added)]
+                self._add(" ".join(removals + additions) or "no DNS change", outcome.name)
 
     def _describe_release(self) -> None:
         deletions = [outcome for outcome in self._forecast.names if outcome.before]

@@ -30,7 +30,9 @@ def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
 def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
     reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
     for monitor in (monitor for view in lb_view.endpoints for monitor in view.monitors):
-        for report in reports if monitor.protocol in HTTP_PORTS else ():
+        if monitor.protocol not in HTTP_PORTS:
+            continue
+        for report in reports:
             i = report.monitors.index_of.get(monitor)
             reason = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)
             if reason is not None and reason.kind not in ("refused", "timeout", "unresolved"):

@@ -33,7 +33,9 @@ async def probe_endpoints(
     results: dict[Monitor, messages.ProbeResult] = {}
     for name in sorted(status.loadbalancers) if lb_names is None else lb_names:
         for view in status.loadbalancers[name].endpoints:
-            for monitor in view.monitors if view.matches_selector(selector) else ():
+            if not view.matches_selector(selector):
+                continue
+            for monitor in view.monitors:
                 results.setdefault(
                     monitor, {"lb": name, "check": monitor.url, "passed": None, "message": ""}
                 )

@@ -332,7 +332,10 @@ class EndpointDiscovery:
         old_tests_by_name = self._wildcard_tests.get(source, {})
         tests = {}
         wildcards = [lb for lb in self._lb_names_by_source.get(source, ()) if lb.startswith("*.")]
-        for name in names if wildcards else ():
+        if not wildcards:
+            self._wildcard_tests[source] = {}
+            return self._wildcard_tests[source]
+        for name in names:
             if wildcard := own_wildcard.covering_wildcard(name, wildcards):
                 test = old_tests_by_name.get(name)
                 if test is None or test.wildcard != wildcard:

@@ -73,7 +73,9 @@ class HttpsHintChecker:
             response = await self._client.exchange(server, Question(name, "HTTPS"), QUERY_S_MAX)
             if not isinstance(response, QueryFailure):
                 rrs = response.find_rrset(name, HTTPS)
-                return {hint for rdata in (rrs.rdatas if rrs else ()) for hint in hinted_ips(rdata)}
+                if rrs is None:
+                    return set()
+                return {hint for rdata in rrs.rdatas for hint in hinted_ips(rdata)}
         return None
 
     def _set_alert(self, name: str, down_hints: set[str]) -> None:

@@ -44,7 +44,9 @@ class ServerIndex:
 
     def invalidate(self, addresses: Iterable[str]) -> None:
         """Forget the state of these servers."""
-        for address in addresses if self._summaries else ():
+        if not self._summaries:
+            return
+        for address in addresses:
             self._summaries.pop(address, None)
 
     def update_alerts(self, alerts: Iterable[messages.Attention]) -> bool:

@@ -118,12 +118,13 @@ def _read_highest_marker_epoch(config: Config) -> int:
         fence = bundle.fence
         provider = bundle.provider
         seen_zones: set[str] = set()
-        for lb in provider_config.lbs_and_templates if fence is not None else ():
+        if fence is None:
+            return
+        for lb in provider_config.lbs_and_templates:
             zone = await provider.find_zone(lb.name)
             if zone is None or zone in seen_zones:
                 continue
             seen_zones.add(zone)
-            assert fence is not None
             marker = await fence.read(zone)
             if marker is not None and marker.owner_id == owner_id:
                 epochs.append(marker.epoch)

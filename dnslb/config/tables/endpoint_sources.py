@@ -44,9 +44,10 @@ def read_sources(
     expected_text = EXPECTED_NAME_SOURCE if for_names else EXPECTED_SOURCE
     if not texts:
         raise InvalidValue(f"expected {expected_text}, found an empty list")
-    for text in texts if for_names else ():
-        if not (isinstance(text, str) and text.startswith((K8S, "/"))):
-            raise InvalidValue(f"expected {expected_text}, {describe_value(text)}")
+    if for_names:
+        for text in texts:
+            if not (isinstance(text, str) and text.startswith((K8S, "/"))):
+                raise InvalidValue(f"expected {expected_text}, {describe_value(text)}")
     if len(texts) > SOURCES_MAX:
         raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
     sources = tuple(_read_source(text, plain, http, options, for_names=for_names) for text in texts)

@@ -172,9 +172,10 @@ def _check_destinations(
     if config.command and (reason := not_executable_reason(config.command[0])) is not None:
         # This is not an error, because failover must work even if notifications do not.
         problems.warn(origin.where("command"), reason)
-    for key in () if config.sends_alerts else _MESSAGE_KEYS:
-        if key in table:
-            problems.warn(origin.where(key), "has no effect without to, command or webhook")
+    if not config.sends_alerts:
+        for key in _MESSAGE_KEYS:
+            if key in table:
+                problems.warn(origin.where(key), "has no effect without to, command or webhook")
     if config.webhook is None:
         for key in ("webhook-secret", "webhook-headers", *LOGIN_KEYS):
             if key in table:

@@ -99,8 +99,10 @@ class LeaderReadinessMonitor:
         """Test each provider that is due; on the leader, only those whose last test failed."""
         settings = self._context.settings()
         is_leader = self._context.is_leader()
+        if is_leader and not self._errors:
+            return
         names_by_provider: dict[str, set[str]] = {}
-        for name in () if is_leader and not self._errors else settings.names_with_templates:
+        for name in settings.names_with_templates:
             names_by_provider.setdefault(settings.provider_of(name).name, set()).add(name)
         self._errors = {p: e for p, e in self._errors.items() if p in names_by_provider}
         for provider, names in names_by_provider.items():

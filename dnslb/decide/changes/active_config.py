@@ -131,7 +131,9 @@ def _without_configuration_changes(
         return d._replace(wanted=d.before, ttl=ttl)
     balancer = d.balancer
     comparison = _DigestComparison(digests, d.balancer.lb, sources)
-    ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
+    ours: set[str] = set()
+    if d.owned:
+        ours.update(*d.owned.possible_values)
     is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.choice.addresses))
 
     def may_withdraw(address: str) -> bool:

@@ -165,10 +165,11 @@ def _command_effects(
 
 
 def _override_effects(edit: OverrideEdit, state: OperatorState) -> Iterator[_Effect]:
-    for override in edit.record.overrides() if edit.record else ():
-        previous = state.overrides.get(override.key)
-        is_change = previous is None or previous.kind != override.kind
-        yield _Effect(override.endpoint, is_change, override.lb)
+    if edit.record:
+        for override in edit.record.overrides():
+            previous = state.overrides.get(override.key)
+            is_change = previous is None or previous.kind != override.kind
+            yield _Effect(override.endpoint, is_change, override.lb)
     for lb, subject in edit.ended_keys:
         # A drain of an address takes over the later names, and so ends nothing there.
         is_taken_over = lb == ANY_SCOPE and edit.record and edit.record.reaches_later_names

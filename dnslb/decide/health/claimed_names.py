@@ -52,7 +52,9 @@ def _claimed_loadbalancers(
     for key in sorted(key for key in targets if key.startswith(CLAIMED)):
         name = key.removeprefix(CLAIMED)
         table = table_of(name, settings.name_tables)
-        for template in table.templates if table else ():
+        if table is None:
+            continue
+        for template in table.templates:
             lb_name = name + template.name.removeprefix(plain_name(template.name))
             ids = {source_id(source.place) for source in template.sources}
             claims = [claim for claim in decode_declarations(targets[key]) if claim.source in ids]

@@ -117,5 +117,7 @@ class OverrideHistory:
 
         The end of such an override is not the cause of a later failover to the address.
         """
-        for address in healthy_addrs.difference(desired_ips) if self.ended else ():
+        if not self.ended:
+            return
+        for address in healthy_addrs.difference(desired_ips):
             self.ended.pop(address, None)

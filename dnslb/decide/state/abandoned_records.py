@@ -47,7 +47,9 @@ def records_left_by_move(
 
     Each comes with the ``@provider`` suffix of the provider that had it, and its location there.
     """
-    for key, rrset in owned.items() if old_holders else ():
+    if not old_holders:
+        return
+    for key, rrset in owned.items():
         holder = lookup_by_zone(rrset.zone, old_holders)
         if provider_of(rrset.zone) or holder is None or not holder.provider:
             continue

@@ -170,9 +170,11 @@ def _addresses_of(endpoints: Sequence[EndpointView]) -> str:
 
 def _failure_report(view: LoadBalancerView, context: NameContext, status: Status) -> Report | None:
     down_addresses = {failure.address for failure in view.down_addresses}
+    if not down_addresses:
+        return None
     failing = [
         endpoint
-        for endpoint in (view.endpoints if down_addresses else ())
+        for endpoint in view.endpoints
         if endpoint.endpoint.address in down_addresses and endpoint.verdict.state == "down"
     ]
     if not failing:

@@ -119,7 +119,9 @@ class Outbox:
 
     def repeat_reports(self, label: str, now_s: float) -> None:
         """Report everything again, because the object is new, or its newest Event is obsolete."""
-        for host in self._objects[label].hosts.values() if label in self._objects else ():
+        if label not in self._objects:
+            return
+        for host in self._objects[label].hosts.values():
             self._repeat_host(label, host, now_s)
 
     def _repeat_host(self, label: str, host: _Host, now_s: float) -> None:

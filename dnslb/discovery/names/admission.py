@@ -268,9 +268,11 @@ class TableAdmission:
         }
         for place, obj, _, problems in self._index.listings_by_name.get(name, {}).values():
             is_kept = (place, obj.label) in offering_objects
-            for _, kind, reason in () if obj.error else problems:
+            if obj.error:
+                continue
+            for _, kind, reason in problems:
                 yield Refusal(place, obj.label, name, reason, is_kept, kind, obj.uid)
-            if not (is_kept or problems or obj.error):
+            if not (is_kept or problems):
                 reason = "it has no address yet"
                 yield Refusal(place, obj.label, name, reason, False, "no-address", obj.uid)
 

@@ -155,8 +155,10 @@ class NameCapacityTracker:
 
     def describe_largest_users(self) -> str:
         """Return a clause that names who uses most of each limit that has been reached, or ""."""
+        if not self._amounts_by_namespace:
+            return ""
         clauses = []
-        for index in sorted(self._reached_limits) if self._amounts_by_namespace else ():
+        for index in sorted(self._reached_limits):
             amount, namespace = max((a[index], n) for n, a in self._amounts_by_namespace.items())
             user = f"the namespace {namespace}" if namespace else "names without a namespace"
             clauses.append(f"the most {_RESOURCE_NAMES[index]} ({amount}) are used by {user}")

@@ -86,9 +86,10 @@ class OutputWriter:
             return
         updated_views = changed_views(views, old_views)
         retained_count = len(views) - sum(view.name not in old_views for view in updated_views)
-        for name in old_views.keys() - views.keys() if retained_count < len(old_views) else ():
-            del self._endpoint_lines_by_lb[name]
-            yield LoadBalancerRemovedLine(at_wall, name)
+        if retained_count < len(old_views):
+            for name in old_views.keys() - views.keys():
+                del self._endpoint_lines_by_lb[name]
+                yield LoadBalancerRemovedLine(at_wall, name)
         for view in updated_views:
             yield self._encode_loadbalancer(view, at_wall)
 

@@ -88,7 +88,9 @@ class RoutineCallBudget:
     """
 
     def __init__(self, limits: CallLimits | None, share: float = LEADER_RATE_LIMIT_SHARE) -> None:
-        self._buckets = [_TokenBucket(limit, share) for limit in (limits.limits if limits else ())]
+        self._buckets: list[_TokenBucket] = []
+        if limits:
+            self._buckets = [_TokenBucket(limit, share) for limit in limits.limits]
 
     @classmethod
     def for_probes(cls, call_limits: CallLimits | None, follower_count: int) -> RoutineCallBudget:

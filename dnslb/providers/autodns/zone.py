@@ -189,8 +189,10 @@ def _parse_name_servers(servers: object) -> tuple[str, ...]:
 
     Skipping is safe: the names are used only to verify changes, never to write them.
     """
+    if not isinstance(servers, list):
+        return ()
     names = []
-    for server in servers if isinstance(servers, list) else ():
+    for server in servers:
         name = server.get("name") if isinstance(server, dict) else None
         with suppress(InvalidValue):
             names.append(to_name(name if isinstance(name, str) else ""))

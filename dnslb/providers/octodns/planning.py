@@ -196,9 +196,11 @@ class ZonePlanner:
 
         The rest of that plan must be dropped, because the class was shown only the edited RRsets.
         """
+        if full_plan is None:
+            return {}
         edited_keys = {edit.key for edit in edits}
         our_changes_by_key: dict[RRsetKey, Any] = {}
-        for change in () if full_plan is None else full_plan.changes:
+        for change in full_plan.changes:
             key = self._rrset_key(change.record)
             if key in edited_keys and our_changes_by_key.setdefault(key, change) is not change:
                 raise ProviderRefusal(

@@ -153,7 +153,9 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
 
 def _added_zones(zone_list_path: Path, config: Path) -> Iterator[Clause]:
     """Yield the zones added with nsd-control, which are listed as "add ZONE PATTERN"."""
-    for line in () if _is_missing(zone_list_path) else read_config_text(zone_list_path).split("\n"):
+    if _is_missing(zone_list_path):
+        return
+    for line in read_config_text(zone_list_path).split("\n"):
         if len(fields := line.split()) == 3 and fields[0] == "add":
             yield Clause("zone", config, {"name": [fields[1]], "include-pattern": [fields[2]]})
 
@@ -182,7 +184,9 @@ def _inherited_values(
 ) -> list[str]:
     """Return the values of ``key`` in a clause, or else in the NSD patterns that it includes."""
     values = clause.get_all(key)
-    for name in () if values or depth > INCLUDE_DEPTH_MAX else clause.get_all("include-pattern"):
+    if values or depth > INCLUDE_DEPTH_MAX:
+        return values
+    for name in clause.get_all("include-pattern"):
         if name in patterns:
             values = _inherited_values(patterns[name], key, patterns, depth + 1) or values
     return values

@@ -46,8 +46,9 @@ def read_powerdns_conf(path: Path) -> PowerDnsSettings:
     """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
     settings = _read_settings(path)
     directory = settings.get("include-dir")
-    for file in expand_include("*.conf", Path(directory)) if directory else ():
-        settings = _read_settings(file, settings)
+    if directory:
+        for file in expand_include("*.conf", Path(directory)):
+            settings = _read_settings(file, settings)
     backends = {backend.partition(":")[0] for backend in _split_list(settings.get("launch", ""))}
     port = parse_port(settings.get("local-port") or str(DNS_PORT), str(path))
     listeners = _parse_listen_addresses(settings.get("local-address", ""), port, str(path))

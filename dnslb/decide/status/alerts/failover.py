@@ -64,8 +64,9 @@ class FailoverAlertBuilder:
         self, failovers: Sequence[BlockedFailover], possibly_down_ips: Mapping[str, Sequence[str]]
     ) -> Iterator[StatusAlert]:
         holds: dict[str, list[HeldChange]] = {}
-        for change in self.plan_queue.held_changes.values() if failovers else ():
-            holds.setdefault(change.lb, []).append(change)
+        if failovers:
+            for change in self.plan_queue.held_changes.values():
+                holds.setdefault(change.lb, []).append(change)
         yield from (self._alert(failover, holds.get(failover.name, ())) for failover in failovers)
         yield from map(self._possibly_down_alert, possibly_down_ips, possibly_down_ips.values())
 
