@@ -23,12 +23,16 @@ class BacklogTracker:
     """
 
     def __init__(self) -> None:
+        self.lagged_mono = -math.inf
+        """When the controller was last found to lag."""
         self._postponed_until_mono = math.inf
 
     def should_postpone_pass(self, event: Event, now: Now) -> bool:
         """Return whether the rest of the pass may wait; call this once for every event."""
         is_followed = isinstance(event, ReportArrived | ZoneResultBatch) and event.is_followed
         is_late = now.mono - _queued_mono(event) >= LAG_S_MIN
+        if is_late:
+            self.lagged_mono = now.mono
         if (is_followed or is_late) and now.mono < self._postponed_until_mono:
             self._postponed_until_mono = min(self._postponed_until_mono, now.mono + POSTPONED_S_MAX)
             return True

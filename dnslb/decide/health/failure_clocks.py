@@ -232,7 +232,8 @@ class FailureClocks:
             for clock in clocks.values():
                 if clock.counting_mono is not None:
                     clock.counting_mono = min(now.mono, clock.counting_mono + stalled_s)
-                    clock.interruptions |= {"stall"}
+                    if "stall" not in clock.interruptions:
+                        clock.interruptions |= {"stall"}
 
 
 def _confirm(

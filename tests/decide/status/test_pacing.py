@@ -6,7 +6,13 @@ from collections.abc import Iterable
 
 import pytest
 
-from dnslb.decide.events_and_actions import Action, Event, PublishStatus
+from dnslb.decide.events_and_actions import (
+    Action,
+    DeadlineReached,
+    Event,
+    LoopStalled,
+    PublishStatus,
+)
 from dnslb.model.current_time import Now
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -21,10 +27,13 @@ class SlowStatusSim(ControllerSim):
 
     status_cost_s = 0.0
 
+    def advance(self, seconds: float) -> None:
+        """Let time pass without running the controller."""
+        self.now = Now(self.now.mono + seconds, self.now.boot + seconds, self.now.wall + seconds)
+
     def _execute(self, intent: Action) -> Iterable[Event]:
         if isinstance(intent, PublishStatus):
-            cost_s = self.status_cost_s
-            self.now = Now(self.now.mono + cost_s, self.now.boot + cost_s, self.now.wall + cost_s)
+            self.advance(self.status_cost_s)
         return super()._execute(intent)
 
 
@@ -45,6 +54,21 @@ def test_slow_status_is_not_built_between_the_steps_of_a_failover(sim: SlowStatu
     sim.vote_all({C: "down"})
     assert {sim.dns(name) for name in NAMES} == {(A, B)}
     assert sim.status.revision - old_revision <= 2
+
+
+def test_lagging_controller_works_four_times_as_long_as_a_status_took(sim: SlowStatusSim) -> None:
+    sim.holds_commits = True
+    sim.vote_all({C: "down"})
+    old_revision = sim.status.revision
+    while sim.status.revision == old_revision:
+        sim.advance(1.0)
+        sim.controller.step(DeadlineReached(), sim.now)
+    sim.advance(5.0)
+    sim.feed(LoopStalled(0.15, ended_mono=sim.now.mono - 4))
+    sim.wait(19)
+    assert sim.status.revision == old_revision + 1
+    sim.wait(2)
+    assert sim.status.revision > old_revision + 1
 
 
 def test_stuck_write_delays_neither_the_status_for_long_nor_the_page(sim: SlowStatusSim) -> None:
