@@ -71,13 +71,10 @@ def _unchecked(obstacle: str) -> str:
 
 
 def _steering_reason(status: Status, key: AlertKey) -> str:
-    if (view := status.steered.get(key.subject)) is None:
-        return ""
-    if key.kind == Kind.STEERING:
-        is_unknown = view.state == "unverified" and not view.is_answering
-    else:
-        is_unknown = view.state in ("unverified", "broken") and not view.is_applied
-    return _unchecked(f"the record of {key.subject} is {view.state}") if is_unknown else ""
+    view = status.steered.get(key.subject)
+    if view is not None and view.state == "unverified" and not view.has_recovered:
+        return _unchecked(f"the record of {key.subject} is unverified")
+    return ""
 
 
 def _declaration_reason(status: Status, key: AlertKey) -> str:
@@ -141,7 +138,6 @@ def _pause_reason(status: Status, subject: str, addresses: frozenset[str]) -> st
 
 _REASON_BY_KIND: dict[str, Callable[[Status, AlertKey], str]] = {
     Kind.STEERING: _steering_reason,
-    Kind.STEERING_DIFFERS: _steering_reason,
     Kind.DECLARATION_REFUSED: _declaration_reason,
     Kind.AGENT_SUSPECT: _agent_reason,
     Kind.AGENT_SILENT: _agent_reason,

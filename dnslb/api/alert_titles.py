@@ -34,6 +34,8 @@ def alert_title(kind: str, severity: str) -> str:
         return "repeated outages"
     if kind == Kind.RELEASED and severity == "critical":
         return "reserved name is down"
+    if kind == Kind.STEERING and severity != "critical":
+        return "clients not steered as configured"
     return entry_of(kind).title
 
 

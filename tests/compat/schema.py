@@ -18,6 +18,7 @@ from msgspec import inspect
 
 from dnslb.cli.check.provider_readonly import ProviderFinding
 from dnslb.cli.cluster import host_file, inventory
+from dnslb.control import steering_writes
 from dnslb.control.history import incidents, merge, queries
 from dnslb.daemon.coordinators.carried_overrides import Handover
 from dnslb.election import state_codec
@@ -69,6 +70,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "peer": peer_messages.PeerMessage,
         "probe-request": ProbeRequest,
         "probe-reply": ProbeReply,
+        "steering-write": steering_writes._Request,
     },
     "agents": {
         "status": agent_codec.LegacyStatus,

@@ -25,9 +25,17 @@ class Difference(NamedTuple):
 
 
 def find_difference(
-    comparison: Comparison, history: NameHistory, lookup: PoolLookup, mono: float
+    comparison: Comparison,
+    history: NameHistory,
+    lookup: PoolLookup,
+    mono: float,
+    *,
+    has_incident: bool,
 ) -> Difference | None:
-    """Return what the status must add to the result of the queries, if anything."""
+    """Return what the status must add to the result of the queries, if anything.
+
+    An open incident continues as a warning at once, so that a restart does not resolve it.
+    """
     name = comparison.steered.name
     if comparison.is_applied is False:
         reason = "the provider has no record for it"
@@ -37,7 +45,8 @@ def find_difference(
             f"the [steer] table is not applied: {reason}",
             f"run dnslb steer apply {name} --config FILE, or dnslbctl reload if you have applied "
             "a newer file",
-            is_warning=mono - comparison.differs_since_mono >= NOT_APPLIED_WARNING_S,
+            is_warning=has_incident
+            or mono - comparison.differs_since_mono >= NOT_APPLIED_WARNING_S,
         )
     if comparison.is_applied is None:
         if not history.is_answering:

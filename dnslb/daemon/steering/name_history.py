@@ -40,6 +40,8 @@ class NameHistory:
     """See `dnslb.model.steering.SteeredView.is_answering`."""
     is_established: bool = False
     """Whether the name has worked, or all its pools have been published. Only then can it alert."""
+    last_severity: str = ""
+    """That of the last alert that this process has raised for the name."""
     wrong_rounds: int = 0
     rounds_since_wrong: int = 0
     published_mono: dict[str, float] = field(default_factory=dict)

@@ -8,8 +8,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import Kind
 from dnslb.model.steering import Pool, SteeredName
 from dnslb.providers.common.call_order import JobRank, Turn
 from dnslb.providers.powerdns import lua
@@ -19,6 +17,8 @@ from tests.daemon.steering.watch_rig import (
     FRA_IP,
     NEW,
     NEW_IP,
+    REFUSED,
+    SERVFAIL,
     STEERED,
     TO_POOL,
     WWW,
@@ -45,11 +45,10 @@ async def test_unapplied_weight_is_unverified_and_later_a_warning(
     rig.watch.reconfigure([NO_CANARY])
     await rig.serve(TO_POOL)
     assert "not applied" in rig.alert_text("warning")
-    assert not rig.keeps_incident_open(Kind.STEERING)
     rig.provider.contents = [lua.cname_content(NO_CANARY)]
     assert await rig.serve(TO_POOL, 61) == "verified"
     assert not rig.alert_text("warning")
-    assert not rig.keeps_incident_open(Kind.STEERING_DIFFERS)
+    assert not rig.keeps_incident_open()
 
 
 @pytest.mark.slow
@@ -80,9 +79,10 @@ async def test_unread_record_is_neither_verified_nor_resolved(
     autojump_clock: MockClock, rig: WatchRig
 ) -> None:
     rig.provider.is_down = True
+    rig.open_severities.add("warning")
     assert await rig.serve(TO_POOL) == "unverified"
     assert "the API is down" in rig.watch.views[WWW].sentence
-    assert rig.keeps_incident_open(Kind.STEERING_DIFFERS)
+    assert rig.keeps_incident_open()
 
 
 async def test_read_that_predates_a_reload_is_discarded(
@@ -144,9 +144,10 @@ async def test_new_name_is_not_applied_and_pages_nobody(
     rig.provider.contents = []
     assert await rig.serve(Records(), 310) == "unverified"
     assert "not applied" in rig.alert_text("warning")
-    rig.open_alerts.add(AlertKey(Kind.STEERING_DIFFERS, WWW))
+    rig.open_severities.add("warning")
     rig.restart()
     assert await rig.serve(Records(), 30) == "unverified"
+    assert "not applied" in rig.alert_text("warning")
 
 
 @pytest.mark.parametrize(
@@ -170,7 +171,7 @@ async def test_name_that_may_have_been_in_service_pages(
         case "released":
             rig.status.set(replace(status, released_names=(WWW,)))
         case "incident":
-            rig.open_alerts.add(AlertKey(Kind.STEERING, WWW))
+            rig.open_severities.add("critical")
         case "record":
             rig.provider.contents = ['A "broken("']
         case "unread":
@@ -188,3 +189,26 @@ async def test_zone_that_is_found_later_is_compared_too(
     rig.status.set(replace(rig.status.value, zones={zone.name: zone, WWW: replace(zone, name=WWW)}))
     await rig.serve(TO_POOL)
     assert rig.provider.read_count == 2
+
+
+async def test_warning_becomes_a_page_that_only_correct_answers_end(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.watch.reconfigure([NO_CANARY])
+    rig.open_severities = {"warning"}
+    assert await rig.serve(SERVFAIL) == "broken"
+    assert "SERVFAIL" in rig.alert_text("critical")
+    rig.open_severities = {"critical"}
+    await rig.serve(REFUSED)
+    assert rig.keeps_incident_open()
+    await rig.serve(TO_POOL)
+    assert not rig.keeps_incident_open()
+    assert "not applied" in rig.alert_text("warning")
+
+
+async def test_warning_ends_although_a_name_server_cannot_be_queried(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.open_severities = {"warning"}
+    assert await rig.serve(REFUSED) == "unverified"
+    assert not rig.keeps_incident_open()

@@ -119,7 +119,7 @@ class WatchRig:
         self.provider = LuaProvider()
         self.queue = JobQueue(2)
         self.store = FactsOnlyStore()
-        self.open_alerts: set[AlertKey] = set()
+        self.open_severities: set[str] = set()
         self._cancel_scope = trio.CancelScope()
         self.publish("fra", FRA_IP)
         self.publish("new", NEW_IP)
@@ -141,7 +141,7 @@ class WatchRig:
                 self.status, bundles, lambda _: self.queue.scan_slot(), self.clock
             ),
             facts=SteeredFactStore(self.store, self.clock, lambda: self.status.value.is_writer),
-            has_open_incident=lambda alert: alert in self.open_alerts,
+            get_open_severities=lambda _: self.open_severities,
             on_change=lambda: None,
         )
         self.watch.facts.use_stored(self.store.state.facts)
@@ -173,9 +173,9 @@ class WatchRig:
         alerts = self._alerts.merge_into(self.status.value).attention
         return "".join(alert.sentence for alert in alerts if alert.severity == severity)
 
-    def keeps_incident_open(self, kind: Kind = Kind.STEERING) -> bool:
+    def keeps_incident_open(self) -> bool:
         status = replace(self.status.value, steered=self.watch.views)
-        return bool(unresolved_reason(status, AlertKey(kind, WWW), frozenset()))
+        return bool(unresolved_reason(status, AlertKey(Kind.STEERING, WWW), frozenset()))
 
 
 @pytest.fixture
