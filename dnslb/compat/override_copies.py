@@ -131,13 +131,13 @@ def _with_superseded_drains(copies: _Copies) -> _Copies:
 def _empty_record(copy: OverrideCopy) -> OverrideRecord:
     """Return the record of the command that made ``copy``, as far as the copy shows it."""
     return OverrideRecord(
-        copy.kind,
-        copy.address or copy.endpoint,
-        ANY_SCOPE if copy.address else plain_name(copy.lb),
-        copy.reason,
-        copy.by,
-        copy.created_wall,
-        copy.expires_wall,
+        kind=copy.kind,
+        selector=copy.address or copy.endpoint,
+        lb=ANY_SCOPE if copy.address else plain_name(copy.lb),
+        reason=copy.reason,
+        by=copy.by,
+        created_wall=copy.created_wall,
+        expires_wall=copy.expires_wall,
         reaches_later_names=copy.lb == ANY_SCOPE and copy.site is None,
     )
 
@@ -174,13 +174,13 @@ def _updated(
 
 def _to_coverage(copy: OverrideCopy) -> Coverage:
     return Coverage(
-        copy.lb,
-        copy.endpoint,
-        copy.match,
-        copy.first_checks,
-        copy.check,
-        copy.is_for_later_name,
-        copy.is_stale,
+        lb=copy.lb,
+        subject=copy.endpoint,
+        match=copy.match,
+        first_checks=copy.first_checks,
+        check=copy.check,
+        is_inherited=copy.is_for_later_name,
+        is_doubted=copy.is_stale,
     )
 
 

@@ -110,16 +110,16 @@ class EndpointDiscovery:
         self._responded_sources: set[str] = set()
         self._response_waiters = trio.lowlevel.ParkingLot()
         self._name_discovery = NameDiscovery(
-            clock,
-            self._alerts,
-            report_targets,
-            resolver,
-            get_down_addresses,
-            self._kubeconfigs,
-            report_readable,
-            released,
-            report_contested,
-            controller or ControllerLink(),
+            clock=clock,
+            alerts=self._alerts,
+            report_targets=report_targets,
+            get_resolver=resolver,
+            get_down_addresses=get_down_addresses,
+            kubeconfigs=self._kubeconfigs,
+            report_readable_sources=report_readable,
+            get_released=released,
+            report_contested_names=report_contested,
+            controller=controller or ControllerLink(),
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}

@@ -217,7 +217,16 @@ class ReconstructedState:
         name, is_fresh, is_suspect, up_count, message = agent
         report = self.reports_by_agent.get(name)
         seen_mono = None if report is None else report.produced_mono
-        return AgentView(name, is_fresh, is_suspect, seen_mono, report, up_count, None, message)
+        return AgentView(
+            name,
+            fresh=is_fresh,
+            is_suspect=is_suspect,
+            seen_mono=seen_mono,
+            report=report,
+            healthy=up_count,
+            skew_s=None,
+            sentence=message,
+        )
 
     def _lb_view(self, line: line_format.LoadBalancerLine, lb: LoadBalancer) -> LoadBalancerView:
         lines_by_endpoint = self._endpoint_lines[line.name]
@@ -225,15 +234,15 @@ class ReconstructedState:
         def build_endpoint_views() -> tuple[EndpointView, ...]:
             return tuple(
                 EndpointView(
-                    endpoint,
-                    Verdict(ep_line.state, ep_line.ups, ep_line.downs, ep_line.unknowns),
-                    ep_line.counts_as,
-                    ep_line.since_wall,
-                    ep_line.override and decode_override(ep_line.override),
-                    ep_line.published,
-                    ep_line.flaps,
-                    ep_line.reason,
-                    (endpoint.monitor,),
+                    endpoint=endpoint,
+                    verdict=Verdict(ep_line.state, ep_line.ups, ep_line.downs, ep_line.unknowns),
+                    counts_as=ep_line.counts_as,
+                    since_wall=ep_line.since_wall,
+                    override=ep_line.override and decode_override(ep_line.override),
+                    published=ep_line.published,
+                    flap_count=ep_line.flaps,
+                    reason=ep_line.reason,
+                    monitors=(endpoint.monitor,),
                 )
                 for endpoint in lb.endpoints
                 if (ep_line := lines_by_endpoint.get(endpoint.id)) is not None
@@ -277,4 +286,13 @@ def _zone(report: VerificationReport) -> ZoneView:
     fields.
     """
     served_ips_by_key = dict(report.served_ips)
-    return ZoneView(report.zone, None, None, False, 0, None, None, served_ips=served_ips_by_key)
+    return ZoneView(
+        name=report.zone,
+        last_read_wall=None,
+        last_success_wall=None,
+        is_in_flight=False,
+        failure_count=0,
+        error=None,
+        blocked=None,
+        served_ips=served_ips_by_key,
+    )

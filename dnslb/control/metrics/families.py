@@ -263,7 +263,15 @@ def collect_metrics(
     servers: ServerFigures = NO_SERVERS,
 ) -> Iterator[Family | Histogram]:
     """Yield the current values of all daemon metrics, in the order in which they are defined."""
-    scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now, servers)
+    scrape = _Scrape(
+        counters=counters,
+        started_wall=build.start_time.wall,
+        status=status,
+        cluster=cluster,
+        build=build,
+        now=now,
+        servers=servers,
+    )
     for metric in _METRICS:
         family = metric.collect_family(scrape) if isinstance(metric, _MetricDef) else metric(scrape)
         if family is not None:

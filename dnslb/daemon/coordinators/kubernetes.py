@@ -53,9 +53,9 @@ class KubernetesCoordinator(Coordinator):
             namespace,
             name,
             clock,
-            daemon.alerts,
-            self._lease,
-            daemon.get_newest_epoch,
+            alerts=daemon.alerts,
+            get_lease=self._lease,
+            get_newest_epoch=daemon.get_newest_epoch,
             record_event=daemon.record_event,
             hand_over=self._step_down,
         )

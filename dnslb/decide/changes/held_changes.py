@@ -101,7 +101,17 @@ def held_for_ownership(
     """Build the held change for an unmanaged or externally changed RRset."""
     id_ = ownership_id(kind, zone, d)
     text = describe(reasons.OwnershipHold(d))
-    return _build_held_change(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.removals, text)
+    return _build_held_change(
+        kind,
+        id_,
+        zone,
+        d.key,
+        old_values=d.before,
+        new_values=d.wanted,
+        ttl=d.ttl,
+        addresses=d.removals,
+        reason=text,
+    )
 
 
 def held_for_whole_name(
@@ -119,11 +129,11 @@ def held_for_whole_name(
         change_id,
         zone,
         first.key,
-        old_values,
-        new_values,
-        first.ttl,
-        removals,
-        text,
+        old_values=old_values,
+        new_values=new_values,
+        ttl=first.ttl,
+        addresses=removals,
+        reason=text,
     )
 
 
@@ -137,7 +147,17 @@ def held_for_wildcard(
     id_parts = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in new_values)]
     change_id = held_change_id("wildcard", zone, RRsetKey(key.name, ""), id_parts, 0)
     text = describe(reasons.WildcardHold(diffs, wildcard))
-    return _build_held_change("wildcard", change_id, zone, key, (), new_values, ttl, (), text)
+    return _build_held_change(
+        "wildcard",
+        change_id,
+        zone,
+        key,
+        old_values=(),
+        new_values=new_values,
+        ttl=ttl,
+        addresses=(),
+        reason=text,
+    )
 
 
 def withdrawal_id(zone: str, key: RRsetKey, addresses: frozenset[str], episode: HoldEpisode) -> str:
@@ -160,7 +180,16 @@ def held_for_withdrawal_limit(
     new_ips = set(d.wanted) - addrs
     since_wall = now.wall - (now.mono - episode.since_mono)
     return _build_held_change(
-        "withdrawal", change_id, zone, d.key, old_ips, new_ips, d.ttl, addrs, text, since_wall
+        "withdrawal",
+        change_id,
+        zone,
+        d.key,
+        old_values=old_ips,
+        new_values=new_ips,
+        ttl=d.ttl,
+        addresses=addrs,
+        reason=text,
+        since_wall=since_wall,
     )
 
 
@@ -174,7 +203,15 @@ def held_change_for_failback(
     new_values = {address} if key.rtype == CNAME else {*old_values, address}
     text = describe(reasons.FailbackHold(lb.name, address))
     return _build_held_change(
-        "return", change_id, zone.name, key, old_values, new_values, lb.policy.ttl, (address,), text
+        "return",
+        change_id,
+        zone.name,
+        key,
+        old_values=old_values,
+        new_values=new_values,
+        ttl=lb.policy.ttl,
+        addresses=(address,),
+        reason=text,
     )
 
 
@@ -198,7 +235,15 @@ def held_for_configuration(
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), id_parts, 0)
     reason = reasons.ConfigurationHold(key.name, withdrawals, new_ips, ttl if has_new_ttl else None)
     return _build_held_change(
-        "configuration", id_, zone, key, allowed, wanted, ttl, allowed ^ wanted, describe(reason)
+        "configuration",
+        id_,
+        zone,
+        key,
+        old_values=allowed,
+        new_values=wanted,
+        ttl=ttl,
+        addresses=allowed ^ wanted,
+        reason=describe(reason),
     )
 
 
@@ -211,7 +256,17 @@ def held_change_for_deletion(
     values = [v for rrset in rrsets for v in rrset.values]
     change_id = held_change_id("deletion", zone, RRsetKey(key.name, ""), (), tombstone.since_wall)
     text = describe(reasons.DeletionHold(key.name, tombstone.domain))
-    return _build_held_change("deletion", change_id, zone, key, values, (), ttl, values, text)
+    return _build_held_change(
+        "deletion",
+        change_id,
+        zone,
+        key,
+        old_values=values,
+        new_values=(),
+        ttl=ttl,
+        addresses=values,
+        reason=text,
+    )
 
 
 def mark_rejected(changes: Iterable[HeldChange], operator_state: OperatorState) -> list[HeldChange]:

@@ -89,13 +89,13 @@ def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> F
             return streak
         streak = None
     return FailureStreak(
-        1 if streak is None else streak.failures + 1,
-        failure.sentence,
-        now.wall if streak is None else streak.since_wall,
-        now.mono if streak is None else streak.since_mono,
-        now.wall,
-        failure.kind == "refused",
-        failure.silent_server,
-        failure.next_step if isinstance(failure, AdvisedFailure) else "",
-        failure.is_cancelled,
+        failures=1 if streak is None else streak.failures + 1,
+        error=failure.sentence,
+        since_wall=now.wall if streak is None else streak.since_wall,
+        since_mono=now.mono if streak is None else streak.since_mono,
+        last_failure_wall=now.wall,
+        is_refusal=failure.kind == "refused",
+        silent_server=failure.silent_server,
+        next_step=failure.next_step if isinstance(failure, AdvisedFailure) else "",
+        is_cancelled=failure.is_cancelled,
     )

@@ -271,10 +271,14 @@ class TableAdmission:
             if obj.error:
                 continue
             for _, kind, reason in problems:
-                yield Refusal(place, obj.label, name, reason, is_kept, kind, obj.uid)
+                yield Refusal(
+                    place, obj.label, name, reason, is_kept=is_kept, kind=kind, uid=obj.uid
+                )
             if not (is_kept or problems):
                 reason = "it has no address yet"
-                yield Refusal(place, obj.label, name, reason, False, "no-address", obj.uid)
+                yield Refusal(
+                    place, obj.label, name, reason, is_kept=False, kind="no-address", uid=obj.uid
+                )
 
     def _admit_name(self, name: str, claims: _Claims, quota: _Quota) -> Declarations:
         """Return the declarations of a name that fit, and record what is refused."""
@@ -421,4 +425,12 @@ def _refusal(
     offer: _Offer, name: str, reason: str, kind: RefusalKind, stored: Declarations = ()
 ) -> Refusal:
     is_kept = any(claim[:3] == offer.declaration[:3] for claim in stored)
-    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, kind, offer.uid)
+    return Refusal(
+        offer.source,
+        offer.declaration.label,
+        name,
+        reason,
+        is_kept=is_kept,
+        kind=kind,
+        uid=offer.uid,
+    )

@@ -227,13 +227,13 @@ class NameDiscovery:
 
         get_status = self._controller.get_status
         return EventRecorder(
-            key,
-            read,
-            get_status,
-            source.send_request,
-            self._event_notice,
-            self._clock,
-            self._targets,
+            source=key,
+            read=read,
+            get_status=get_status,
+            send=source.send_request,
+            notice=self._event_notice,
+            clock=self._clock,
+            stored_targets=self._targets,
         )
 
     def _alert(self, problems: Problems) -> None:

@@ -85,7 +85,13 @@ class ObjectIndex:
             name = self._name_of(host)
             if isinstance(name, HostProblem):
                 refusal = Refusal(
-                    place, obj.label, name.host, name.reason, False, name.kind, obj.uid
+                    place,
+                    obj.label,
+                    name.host,
+                    name.reason,
+                    is_kept=False,
+                    kind=name.kind,
+                    uid=obj.uid,
                 )
                 self.host_refusals.setdefault(key, []).append(refusal)
             elif name:

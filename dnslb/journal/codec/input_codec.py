@@ -214,15 +214,17 @@ def _encode_write_outcome(outcome: WriteOutcome) -> _StoredWriteResult:
     result = outcome.result
     receipt = result if isinstance(result, WriteReceipt) else WriteReceipt()
     return _StoredWriteResult(
-        plan.zone,
-        plan.id,
-        outcome.took_s,
-        _rrsets_to_rows(receipt.rrsets),
-        receipt.notices,
-        _base_failure(result) if isinstance(result, Failure) else None,
-        sorted(receipt.proxied),
-        list(receipt.attributes.items()),
-        tuple((_base_failure(failure), keys) for failure, keys in outcome.failure_groups),
+        zone=plan.zone,
+        plan=plan.id,
+        took_s=outcome.took_s,
+        rrsets=_rrsets_to_rows(receipt.rrsets),
+        notices=receipt.notices,
+        failure=_base_failure(result) if isinstance(result, Failure) else None,
+        proxied=sorted(receipt.proxied),
+        attributes=list(receipt.attributes.items()),
+        exceptions=tuple(
+            (_base_failure(failure), keys) for failure, keys in outcome.failure_groups
+        ),
     )
 
 
@@ -232,14 +234,14 @@ def _encode_event(event: Event) -> tuple[str, object]:
             return "read", _StoredZoneRead(zone, failure=_base_failure(failure))
         case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
             return "read", _StoredZoneRead(
-                zone,
-                sorted(reading.names),
-                _rrsets_to_rows(tuple(reading.rrsets.values())),
-                dict(reading.cnames),
-                sorted(reading.hidden),
-                reading.includes_marker,
-                reading.marker,
-                reading.serial_fell,
+                zone=zone,
+                names=sorted(reading.names),
+                rrsets=_rrsets_to_rows(tuple(reading.rrsets.values())),
+                cnames=dict(reading.cnames),
+                hidden=sorted(reading.hidden),
+                shows_marker=reading.includes_marker,
+                marker=reading.marker,
+                serial_fell=reading.serial_fell,
                 blockers=_group_by_blocker(reading.blockers),
                 proxied=sorted(reading.proxied),
                 is_proxy_paused=reading.is_proxy_paused,
@@ -253,14 +255,14 @@ def _encode_event(event: Event) -> tuple[str, object]:
             return "written", _encode_write_outcome(outcome)
         case PublicationChecked(report):
             return "sighted", _StoredPropagationCheck(
-                report.zone,
-                list(map(_StoredPropagation.from_confirmation, report.seen)),
-                report.lagging,
-                report.unverified,
-                report.unasked,
-                report.served_ips,
-                report.silent,
-                report.not_serving,
+                zone=report.zone,
+                seen=list(map(_StoredPropagation.from_confirmation, report.seen)),
+                lagging=report.lagging,
+                unverified=report.unverified,
+                unasked=report.unasked,
+                answered=report.served_ips,
+                silent=report.silent,
+                not_serving=report.not_serving,
             )
         case LeaseChanged(Lease() as lease):
             # The controller does not use the lease's expiry, and JSON cannot encode infinity.
@@ -306,14 +308,14 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
     if name == "sighted":
         stored_check = msgspec.json.decode(raw_json, type=_StoredPropagationCheck)
         report = VerificationReport(
-            stored_check.zone,
-            tuple(propagation.to_confirmation() for propagation in stored_check.seen),
-            stored_check.lagging,
-            stored_check.unverified,
-            stored_check.unasked,
-            stored_check.answered,
-            stored_check.silent,
-            stored_check.not_serving,
+            zone=stored_check.zone,
+            seen=tuple(propagation.to_confirmation() for propagation in stored_check.seen),
+            lagging=stored_check.lagging,
+            unverified=stored_check.unverified,
+            unasked=stored_check.unasked,
+            served_ips=stored_check.answered,
+            silent=stored_check.silent,
+            not_serving=stored_check.not_serving,
         )
         return PublicationChecked(report)
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
@@ -474,21 +476,21 @@ class EventEncoder:
             }
             messages_by_index.update(dict.fromkeys(prev_reasons.keys() - report.reasons.keys(), ""))
         yield ReportLine(
-            now,
-            report.agent,
-            list_id,
-            (report.arrived_mono, report.arrived_wall),
-            votes,
-            changed_votes_by_index,
-            messages_by_index,
-            report.complete,
-            report.age_s,
-            report.sent_wall,
-            report.stored,
-            report.via,
-            dict(report.cert_expiries),
-            report.is_cut_off,
-            event.is_followed,
+            at=now,
+            agent=report.agent,
+            monitors=list_id,
+            arrived=(report.arrived_mono, report.arrived_wall),
+            votes=votes,
+            turned=changed_votes_by_index,
+            messages=messages_by_index,
+            complete=report.complete,
+            age_s=report.age_s,
+            sent_wall=report.sent_wall,
+            stored=report.stored,
+            via=report.via,
+            expiring=dict(report.cert_expiries),
+            cut_off=report.is_cut_off,
+            followed=event.is_followed,
         )
 
     def _encode_state(
@@ -513,7 +515,15 @@ class EventEncoder:
         self._has_active_config = True
         saved_state = SavedState(replace(state, checkpoint=delta, facts=Facts()))
         raw_state = msgspec.Raw(to_bytes(saved_state, was_stored=True).strip())
-        return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s, facts_change)
+        return StoredStateLine(
+            at=now,
+            state=raw_state,
+            gone=keys,
+            in_force=not is_same,
+            ticket=ticket,
+            guard_age_s=guard_age_s,
+            facts=facts_change,
+        )
 
 
 class EventDecoder:

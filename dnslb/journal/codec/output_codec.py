@@ -110,19 +110,23 @@ class OutputWriter:
         }
         self._endpoint_lines_by_lb[view.name] = new_lines
         return LoadBalancerLine(
-            at_wall,
-            view.name,
-            view.zone,
-            view.state,
-            view.living,
-            list(view.desired),
-            None if view.published is None else list(view.published),
-            view.rule,
-            view.sentence,
-            view.frozen,
-            view.total,
-            [line for endpoint_id, line in new_lines.items() if old_lines.get(endpoint_id) != line],
-            [endpoint_id for endpoint_id in old_lines if endpoint_id not in new_lines],
+            wall=at_wall,
+            name=view.name,
+            zone=view.zone,
+            state=view.state,
+            living=view.living,
+            desired=list(view.desired),
+            published=None if view.published is None else list(view.published),
+            rule=view.rule,
+            sentence=view.sentence,
+            frozen=view.frozen,
+            count=view.total,
+            endpoints=[
+                line
+                for endpoint_id, line in new_lines.items()
+                if old_lines.get(endpoint_id) != line
+            ],
+            gone=[endpoint_id for endpoint_id in old_lines if endpoint_id not in new_lines],
         )
 
     def _encode_change_updates(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:

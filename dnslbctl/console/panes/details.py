@@ -76,7 +76,15 @@ def endpoint_details(
         return []
     name = model.display_name(key)
     dns_state = model.describe_dns_state(key[0], row)
-    lines = endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
+    lines = endpoint_lines(
+        lb=key[0],
+        name=name,
+        row=row,
+        agents=model.agents,
+        votes_by_agent=votes,
+        context=formatter,
+        dns_state=dns_state,
+    )
     if advice := model.servers.stop_advice().get(row.address):
         lines[1:1] = stop_lines({row.address: advice}, formatter.terminal)
     return lines

@@ -80,7 +80,15 @@ class MemberViewBuilder:
         if configuration.member(member.id) is None:
             info = self.me
             member_views.append(
-                MemberView(info.id, info.address, "nonvoter", role, True, info.version, self.digest)
+                MemberView(
+                    id=info.id,
+                    address=info.address,
+                    suffrage="nonvoter",
+                    role=role,
+                    is_self=True,
+                    version=info.version,
+                    config_digest=self.digest,
+                )
             )
         return ClusterView(
             role=role,

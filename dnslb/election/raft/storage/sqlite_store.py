@@ -265,9 +265,15 @@ class SqliteStore:
         """
         first_index = entries[0].position
         batch = WriteBatch(
-            first_index, first_index, entries, hard_state, snapshot, self._incarnation,
-            tuple(self._run_ids), self._accepted_runs_by_member,
-        )  # fmt: skip
+            first=first_index,
+            rewrite_from=first_index,
+            entries=entries,
+            hard_state=hard_state,
+            snapshot=snapshot,
+            incarnation=self._incarnation,
+            run_ids=tuple(self._run_ids),
+            accepted_runs=self._accepted_runs_by_member,
+        )
         directory = self.path.parent
         try:
             with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as temp_dir:
