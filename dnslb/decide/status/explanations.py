@@ -5,13 +5,13 @@ Nothing here affects DNS.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from dnslb.api.text import join_limited
 from dnslb.model.dns.records import ServerLag, serial_distance
+from dnslb.model.explanation import Explanation, HealthCount
 from dnslb.model.operator_commands import OVERRIDE_PARTICIPLES, Cordon, Override, Pause
 from dnslb.model.state.decision_settings import Settings
 
@@ -84,24 +84,29 @@ def describe_pause(pause: Pause) -> str:
     return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
 
 
-NOT_CHECKED_TEXT = "not checked yet"
+def with_current_health(
+    explanation: Explanation, n_before: int, n_now: int, total: int, gain: int = 0
+) -> Explanation:
+    """Bring the count of healthy addresses in a change's explanation up to date.
 
-
-def with_current_health(reason: str, n_before: int, n_now: int, total: int, gain: int = 0) -> str:
-    """Bring the count of healthy addresses in a change's reason up to date.
-
-    ``n_before`` of the ``total`` addresses were healthy when the change was planned, and ``n_now``
+    ``n_before`` of the ``total`` addresses were healthy when the change was sent, and ``n_now``
     are healthy now. ``gain`` is the number of addresses that the change added, minus those that it
-    withdrew. A reason that has no count is returned unchanged.
+    withdrew. An explanation that has no count is returned unchanged.
     """
-    if n_before == n_now:
-        return reason
-    count_text = f" {n_before} of {total} addresses healthy"
-    reason = re.sub(rf", \d+ {NOT_CHECKED_TEXT}", "", reason)  # This count may be outdated too.
-    if reason.endswith(count_text) and gain * (n_now - n_before) > 0:
-        return f"{reason.removesuffix(count_text)} {n_now} of {total} addresses healthy"
-    # Only the old count explains the change, or the rest of the reason, so it has to stay.
-    return reason.replace(count_text, f"{count_text} before the write (now {n_now})", 1)
+    parts = list(explanation)
+    for index, part in enumerate(explanation):
+        if not isinstance(part, HealthCount):
+            continue
+        count = part._replace(unchecked=0)  # That number may be outdated too.
+        is_last = index == len(parts) - 1 and not count.others
+        if count.is_cname or (count.healthy, count.total) != (n_before, total):
+            parts[index] = count
+        elif is_last and gain * (n_now - n_before) > 0:
+            parts[index] = count._replace(healthy=n_now)
+        else:
+            # Only the old count explains the change, or the rest of the sentence, so it stays.
+            parts[index] = count._replace(healthy_after_write=n_now)
+    return tuple(parts)
 
 
 STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"

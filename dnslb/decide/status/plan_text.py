@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from dnslb.api.legacy_text import change_reason
 from dnslb.api.text import is_or_are, join_limited, join_words, plural
 from dnslb.decide.changes import reasons
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.guard.startup_gate import GateState, StartupGate
 from dnslb.decide.status.explanations import describe_external_edit, describe_pending_failback
 from dnslb.decide.status.selection_text import describe_causing_override, describe_selection
+from dnslb.model.explanation import Explanation, format_explanation
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Pause
@@ -30,11 +30,9 @@ _SERIAL_BUMP_TEXT = (
 )
 
 
-def describe_reason(reason: reasons.Reason) -> str:  # noqa: C901 - a flat match
+def describe_reason(reason: reasons.Reason) -> str:
     """Return the text for one of the planner's reasons."""
     match reason:
-        case reasons.Update(diff, new_ips, removed_ips):
-            text = change_reason(new_ips, removed_ips, _explain_update(diff, new_ips, removed_ips))
         case reasons.LimitHold():
             text = _describe_limit_hold(reason)
         case reasons.OwnershipHold(diff):
@@ -88,29 +86,34 @@ def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
     return f"{text} ({gate.finished_agent_count} finished so far)" if has_count else text
 
 
-def _explain_update(diff: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+def explain_update(update: reasons.Update) -> Explanation:
     """Explain why these addresses change, including any override that caused it."""
-    text = _explain_difference(diff, added, withdrawn)
+    diff, added, withdrawn = update
+    explanation = _explain_difference(diff, added, withdrawn)
     if diff.ownership == "drifted":
-        return text
+        return explanation
     if diff.rrset is not None and not added and not withdrawn:
-        return f"from {diff.rrset.ttl} to {diff.ttl} s"
+        return (f"from {diff.rrset.ttl} to {diff.ttl} s",)
     text_by_ip = {
         address: override
         for address in (*added, *withdrawn)
         if (override := describe_causing_override(diff.balancer, address, is_add=address in added))
     }
-    return prefix_with_overrides(text_by_ip, added, withdrawn, text) if text_by_ip else text
+    if not text_by_ip:
+        return explanation
+    return (describe_overrides(text_by_ip, added, withdrawn), "; ", *explanation)
 
 
-def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+def _explain_difference(
+    d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]
+) -> Explanation:
     """Explain part of a difference: an external edit, a removed address, or the health decision."""
     if d.ownership == "drifted":
-        return "reverting a change made outside dnslb"
+        return ("reverting a change made outside dnslb",)
     balancer = d.balancer
-    selection_text = describe_selection(d.balancer)
+    selection = describe_selection(d.balancer)
     if not (unconfigured_addrs := sorted(d.stray_values.intersection(withdrawn))):
-        return selection_text
+        return selection
     # Avoid "no longer": an address that was added outside dnslb was never configured.
     location = "among the discovered endpoints" if balancer.lb.sources else "in the configuration"
     text = f"{_clause_subject(unconfigured_addrs, added, withdrawn)} not {location}"
@@ -119,7 +122,7 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     # Healthy addresses that take their place need no explanation of their own.
     are_healthy = balancer.choice.rule == "verdict" and balancer.healthy.issuperset(added)
     explains_all = len(unconfigured_addrs) == len(withdrawn) and (are_healthy or not added)
-    return text if explains_all else f"{text}; {selection_text}"
+    return (text,) if explains_all else (text, "; ", *selection)
 
 
 def _clause_subject(
@@ -134,10 +137,10 @@ def _clause_subject(
     return f"{join_limited(addresses, _ADDRESSES_SHOWN_MAX)} {is_or_are(addresses)}"
 
 
-def prefix_with_overrides(
-    text_by_ip: Mapping[str, str], added_ips: Sequence[str], removed_ips: Sequence[str], reason: str
+def describe_overrides(
+    text_by_ip: Mapping[str, str], added_ips: Sequence[str], removed_ips: Sequence[str]
 ) -> str:
-    """Prefix ``reason`` with the overrides that caused a change, each listed once.
+    """Describe the overrides that caused a change, each listed once.
 
     ``text_by_ip`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.
@@ -150,7 +153,7 @@ def prefix_with_overrides(
     ]
     if (omitted_count := len(clauses) - _OVERRIDES_SHOWN_MAX) > 0:
         clauses[_OVERRIDES_SHOWN_MAX:] = [plural(omitted_count, "more override")]
-    return "; ".join([*clauses, reason])
+    return "; ".join(clauses)
 
 
 def _describe_ownership_hold(d: RRsetDifference) -> str:
@@ -200,5 +203,5 @@ def _describe_limit_hold(hold: reasons.LimitHold) -> str:
         detail = f" ({setting_key} = {limit.share * 100:g}% per {window_text})"
     return (
         f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{detail} "
-        f"and needs approval; {_explain_difference(d, (), addresses)}"
+        f"and needs approval; {format_explanation(_explain_difference(d, (), addresses))}"
     )

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.status import explanations
-from dnslb.decide.status.plan_text import prefix_with_overrides
+from dnslb.decide.status.plan_text import describe_overrides
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.explanation import HealthCount, format_explanation
 from dnslb.model.operator_commands import Override
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
@@ -118,9 +119,9 @@ def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() ->
 
 
 def test_outdated_health_count_stays_if_the_reason_follows_from_it() -> None:
-    reason = "adds A: 0 of 2 addresses healthy, so the fallback is published"
-    assert explanations.with_current_health(reason, 0, 1, 2) == (
-        "adds A: 0 of 2 addresses healthy before the write (now 1), so the fallback is published"
+    reason = (HealthCount(0, 2, unchecked=1), ", so the fallback is published")
+    assert format_explanation(explanations.with_current_health(reason, 0, 1, 2)) == (
+        "0 of 2 addresses healthy before the write (now 1), so the fallback is published"
     )
 
 
@@ -163,10 +164,10 @@ def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     )
     assert description == f'drained by kim (reason "{"x" * 99}…")'
     reasons_by_address = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert prefix_with_overrides(reasons_by_address, [], list(reasons_by_address), "why") == (
+    assert describe_overrides(reasons_by_address, [], list(reasons_by_address)) == (
         "192.0.2.1 is drained by kim: 1; 192.0.2.2 is drained by kim: 2; "
-        "192.0.2.3 is drained by kim: 3; 3 more overrides; why"
+        "192.0.2.3 is drained by kim: 3; 3 more overrides"
     )
-    assert prefix_with_overrides({IP_A: "o", IP_B: "o"}, [], [IP_A, IP_B], "why") == "o; why"
-    assert prefix_with_overrides({IP_A: "o"}, [], [IP_A, IP_B], "why") == f"{IP_A} is o; why"
-    assert prefix_with_overrides({IP_A: "o"}, [IP_B], [IP_A], "why") == f"{IP_A} is o; why"
+    assert describe_overrides({IP_A: "o", IP_B: "o"}, [], [IP_A, IP_B]) == "o"
+    assert describe_overrides({IP_A: "o"}, [], [IP_A, IP_B]) == f"{IP_A} is o"
+    assert describe_overrides({IP_A: "o"}, [IP_B], [IP_A]) == f"{IP_A} is o"
