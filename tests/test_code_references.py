@@ -12,7 +12,7 @@ from typing import get_args
 import pytest
 
 from dnslb.discovery.events.report import EventReason
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 SOURCE_PATHS = sorted(

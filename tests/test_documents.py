@@ -13,7 +13,7 @@ import pytest
 
 from dnslb.config.config import FLAGS_BY_TOML_KEY, TABLES
 from tests.deploy.manual import page_anchors
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 TESTS = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py")}

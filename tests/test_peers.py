@@ -21,7 +21,7 @@ from tests.bench.side_by_side.observer import (
     make_query,
     parse_response,
 )
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 QUERY = make_query("www.example.org", 3)
 

@@ -11,7 +11,7 @@ import re
 import pytest
 
 from dnslb import __version__
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 VERSION_PATTERN = r"(\d+\.\d+\.\d+)"
 PATTERN_BY_GLOB = {

@@ -16,7 +16,7 @@ from dnslb.config.syntax.arguments import format_flag
 from dnslbctl import cli
 from dnslbctl.usage.raft_usage import parse_raft_command
 from tests.deploy.manual import page_anchors
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 PAGE_PATH = ROOT / "docs/reference/alerts.md"
 PAGE_HEADER = """# Alerts

@@ -12,7 +12,7 @@ import pytest
 
 from dnslb.model.caches import CacheKey
 from tests.churn.retained import RAFT_ENTRIES_PER_SNAPSHOT, count_retained
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 GROWTH_MAX = 5
 """How far a count may rise in the second half, in which the rarest change occurs six times."""

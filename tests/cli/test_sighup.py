@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import WAIT_TIMEOUT_S
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 SIGHUP_SCRIPT = """
 import atexit, os, signal, sys

@@ -16,7 +16,7 @@ from tests.compat.schema import (
     read_published_facts,
     schema_facts,
 )
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 EXEMPT_STRUCT_PREFIXES = (
     # The APIs of other software.

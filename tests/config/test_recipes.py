@@ -13,7 +13,7 @@ import pytest
 
 from dnslb.discovery.file_sd.targets import read_targets
 from tests.config.loading import ConfigLoader
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 RECIPES_PAGE_TEXT = (ROOT / "docs/guides/recipes.md").read_text()
 RECIPES = re.findall(r"```toml\n(.*?)```", RECIPES_PAGE_TEXT, re.DOTALL)

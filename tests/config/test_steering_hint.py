@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.repository import ROOT
 from tests.system import daemons
-from tests.tidy import ROOT
 
 GUIDE_PATH = "docs/guides/weights-and-geo.md"
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.deploy.virtual_network import VirtualSwitch
+from tests.repository import ROOT
 from tests.system.harness import Endpoint
-from tests.tidy import ROOT
 
 GUIDE_PATH = ROOT / "docs/deploy/systemd/by-hand.md"
 ADDRESSES_BY_MEMBER = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}

@@ -15,7 +15,7 @@ import pytest
 
 from tests.isolation import MACHINE_ENVIRON
 from tests.programs import require_program
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 BUILD_SCRIPT = "docs/deploy/debian/build"
 PACKAGE_FILES_DIR = "usr/lib/dnslb/files"

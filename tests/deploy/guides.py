@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from dnslb import __version__
 from tests.patience import WAIT_TIMEOUT_S
+from tests.repository import ROOT
 from tests.system import daemons
-from tests.tidy import ROOT
 
 _STUB_TEMPLATE = """#!{python} -S
 import json, os, socket, sys

@@ -22,7 +22,7 @@ from pathlib import Path
 from tests.deploy.sandbox import KILL_WITH_PARENT_ARGV
 from tests.deploy.supervisor import FakeSupervisor
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 SOURCE_DIR = "/opt/source"
 # The services see neither /root nor /tmp, where both of these may be.

@@ -14,7 +14,7 @@ from typing import Any
 import yaml
 
 from tests.programs import require_program
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 MANIFESTS_DIR = ROOT / "docs/deploy/kubernetes"
 CHART_DIR = ROOT / "docs/deploy/helm/dnslb"

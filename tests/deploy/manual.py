@@ -7,7 +7,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None:

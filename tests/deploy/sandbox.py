@@ -22,7 +22,7 @@ import pytest
 
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 SEARCH_PATH = "/opt/dnslb/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 PROGRAMS = ("dnslb", "dnslbctl", "raftadmin")

@@ -25,9 +25,9 @@ from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import ProgramResult, StubbedShell, are_voters, section_commands
 from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
 from tests.deploy.virtual_network import VirtualSwitch
+from tests.repository import ROOT
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
-from tests.tidy import ROOT
 
 __all__ = ["cluster_switch", "start_named", "web_endpoints"]
 

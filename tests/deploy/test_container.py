@@ -24,7 +24,7 @@ from tests.deploy.virtual_network import VirtualSwitch
 from tests.isolation import MACHINE_ENVIRON
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 pytestmark = pytest.mark.slow
 

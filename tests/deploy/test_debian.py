@@ -29,10 +29,10 @@ from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.messaging_services import URL_BY_SERVICE, running_services
 from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
+from tests.repository import ROOT
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.system.servers.mail_server import running_mail_server
-from tests.tidy import ROOT
 
 __all__ = ["start_named"]
 

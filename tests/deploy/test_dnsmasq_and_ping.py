@@ -12,7 +12,7 @@ from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import wait_for
 from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 GUIDE_PAGE = "docs/providers/exec.md"
 NAS_IPS = ("192.168.1.10", "192.168.1.11")

@@ -26,9 +26,9 @@ from tests.deploy.guides import StubbedShell, headings_with_commands, section_co
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Account, ReadOnlyFile
 from tests.deploy.virtual_network import GATEWAY, VirtualSwitch
+from tests.repository import ROOT
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
-from tests.tidy import ROOT
 
 __all__ = ["start_named"]
 

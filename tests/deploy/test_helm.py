@@ -25,8 +25,8 @@ from tests.deploy.manifests import (
     render_kustomize,
     run_helm,
 )
+from tests.repository import ROOT
 from tests.system.kubernetes.kube_namespace import KubeNamespace
-from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
 

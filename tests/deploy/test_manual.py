@@ -11,7 +11,7 @@ import pytest
 from dnslb.cli.framework import help_lookup
 from tests.deploy.manual import assert_manual_is_installed
 from tests.isolation import MACHINE_ENVIRON
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 @pytest.mark.parametrize(

@@ -20,8 +20,8 @@ from dnslbctl.cli import COMMANDS
 from tests.deploy.manual import page_anchors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
+from tests.repository import ROOT
 from tests.system.harness import DaemonHarness
-from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
 

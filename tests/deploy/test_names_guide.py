@@ -18,6 +18,7 @@ import yaml
 from tests.deploy.manifests import find_workload, render_chart
 from tests.doubles.pki import Authority
 from tests.programs import needs_program
+from tests.repository import ROOT
 from tests.system import daemons
 from tests.system.faults.network import NetNamespace
 from tests.system.harness import DaemonHarness, Endpoint
@@ -26,7 +27,6 @@ from tests.system.kubernetes.kube_objects import delete_object, set_addresses
 from tests.system.ports import HOST, free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.system.servers.traefik import Traefik
-from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
 

@@ -24,10 +24,10 @@ from tests.deploy.routine_site import (
     Site,
     running_site,
 )
+from tests.repository import ROOT
 from tests.system.provider_setups import StartNamed, start_named
 from tests.system.servers.named import key_statement
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
-from tests.tidy import ROOT
 
 __all__ = ["start_named"]
 

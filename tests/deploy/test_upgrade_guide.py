@@ -14,9 +14,9 @@ from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import read_command_blocks
 from tests.patience import poll_attempts
+from tests.repository import ROOT
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
-from tests.tidy import ROOT
 
 __all__ = ["start_named"]
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 DIRECTORY = ROOT / "docs/deploy/systemd"
 _SPECIFIER_PATTERN = re.compile(r"%(.)")

@@ -13,7 +13,7 @@ from operator import itemgetter
 
 import pytest
 
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def measure_idle_rates(member_count: int) -> list[dict[str, float]]:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.generated import traces
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def test_first_difference_of_each_part_is_reported() -> None:

@@ -12,8 +12,8 @@ import pytest
 
 from dnslb.journal.files import JournalFileWriter, list_journal_files, summary_path
 from dnslb.journal.reader import readable_files
+from tests.repository import ROOT
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_release
-from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,7 @@ from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, Sour
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import CnameCheck
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 HOST = "192.0.2.1"
 HTTP_MONITOR = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))

@@ -15,7 +15,7 @@ import pytest
 from dnslb.config.tables.table_keys import ALL_LB_KEYS, ENDPOINT_KEYS, GUARD_KEYS
 from dnslb.model.fingerprint import fingerprint
 from tests.model.release_digests.compute import DIGESTS_DIR, compute_digests
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def golden_digests(release: str) -> object:

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from dnslb.net.system.path_checks import exists, is_dir, is_file
-from tests import tidy
+from tests import repository
 
 PATH_CHECKS = (exists, is_file, is_dir)
 
@@ -31,6 +31,6 @@ def test_other_errors_are_raised(tmp_path, check):
 def test_source_does_not_use_the_pathlib_methods():
     # An `entry` is an `os.DirEntry`, whose methods do raise.
     method_call_pattern = re.compile(r"(?<!\bentry)\.(exists|is_file|is_dir)\(\)")
-    sources = list(tidy.sources("dnslb/*.py"))
+    sources = list(repository.sources("dnslb/*.py"))
     assert sources
     assert [source.path for source in sources if method_call_pattern.search(source.text)] == []

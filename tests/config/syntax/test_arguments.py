@@ -13,7 +13,7 @@ from dnslb.config.syntax.errors import ConfigProblems, ProblemCollector
 from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def parse_argv(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 ERROR_PREFIX = 'dnslb.toml:2: lb."a.example"[0]: '
 

@@ -10,7 +10,7 @@ import trustme
 from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from tests.config.loading import ConfigLoader
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
 ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org"'

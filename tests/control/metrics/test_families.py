@@ -35,7 +35,7 @@ from tests.doubles.operations import (
     make_lb_view,
     make_status,
 )
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 STATUS = make_status(
     make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),

@@ -28,7 +28,7 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
 from tests.doubles.pki import Authority
 from tests.doubles.threaded_server import serve_in_thread
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 ALERT = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
 INCIDENT = Incident(

@@ -14,7 +14,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 UNTRUSTED_TEXT = "[approve](http://example.net/) *now* <!channel> {{DATE(2026-01-01T00:00:00Z)}}"
 HUGE_TEXT = "critical: first\n" + f"  {'ü😀<' * 5000}\n" * 80

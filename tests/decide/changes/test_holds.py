@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from dnslb.decide.changes import holds
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 RULE_NAMES = [
     rule.__name__

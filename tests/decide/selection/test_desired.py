@@ -17,7 +17,7 @@ from dnslb.decide.selection.inputs import (
 from dnslb.decide.selection.result import DesiredAddresses, Why
 from dnslb.decide.status.selection_text import OMISSION_TEXTS, SelectionExplainer
 from dnslb.model.balancers.loadbalancer import Policy
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 

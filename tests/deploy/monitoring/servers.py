@@ -20,8 +20,8 @@ import yaml
 
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
+from tests.repository import ROOT
 from tests.system.ports import free_port
-from tests.tidy import ROOT
 
 RULES_FILE = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
 OLD_RULES_FILE = Path(__file__).with_name("dnslb-0.4.0.rules.yml")

@@ -20,7 +20,7 @@ from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 @pytest.mark.slow

@@ -24,7 +24,7 @@ from tests.doubles.hosted.azure import Azure
 from tests.doubles.hosted.google import Google
 from tests.providers.octodns.extra_classes import require_package
 from tests.providers.octodns.hosted_harness import service_host
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 __all__ = ["service_host"]
 EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]

@@ -12,9 +12,9 @@ import pytest
 from dnslb.cli.main import run
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
+from tests.repository import ROOT
 from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
-from tests.tidy import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
 OutputCapture = pytest.CaptureFixture[str]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.tidy import ROOT
+from tests.repository import ROOT
 
 
 def code_blocks(page: str, language: str) -> list[str]:

@@ -25,13 +25,13 @@ from dnslbctl.client import Client
 from dnslbctl.connection.session import READ_TIMEOUT_S
 from dnslbctl.pages.headline import headline
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
+from tests.repository import ROOT
 from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace
 from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import DAEMON_COMMAND, DaemonHarness
 from tests.system.ports import free_port
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
-from tests.tidy import ROOT
 
 pytestmark = pytest.mark.slow
 

@@ -19,8 +19,8 @@ import yaml
 
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
+from tests.repository import ROOT
 from tests.system.servers.kube_apiserver import KubeApiServer
-from tests.tidy import ROOT
 
 KubeObject = dict[str, Any]
 SERVICE_ACCOUNT = "dnslb"
