@@ -11,7 +11,7 @@ from dnslb.daemon.commands.affected_records import Record
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.names import plain_name, qualify_name
-from dnslb.model.state.steered_facts import SteeredFacts
+from dnslb.model.steered_facts import SteeredFacts
 from dnslb.model.steering import SteeredView
 from dnslb.model.views.status import Status
 from dnslb.model.views.steered_pools import PoolLookup

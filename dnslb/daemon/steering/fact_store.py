@@ -10,7 +10,7 @@ import trio
 
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.state.facts import Facts, diff_facts
-from dnslb.model.state.steered_facts import ReplacedRecord, SteeredFacts
+from dnslb.model.steered_facts import ReplacedRecord, SteeredFacts
 from dnslb.model.steering import SteeringWrite
 from dnslb.net.clock import Clock
 from dnslb.ports import StateStore

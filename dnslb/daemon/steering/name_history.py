@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from dnslb.api.text import plural
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
-from dnslb.model.state.steered_facts import SteeredFacts
+from dnslb.model.steered_facts import SteeredFacts
 from dnslb.model.steering import ServerFinding, SteeredName, SteeringProbe, SteeringState
 from dnslb.model.views.steered_pools import PoolLookup
 

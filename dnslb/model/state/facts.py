@@ -19,8 +19,8 @@ from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.state.steered_facts import SteeredFacts
 from dnslb.model.state.stored_failures import StoredFailure, StoredLag, StoredTimer
+from dnslb.model.steered_facts import SteeredFacts
 
 
 @dataclass(frozen=True, slots=True)

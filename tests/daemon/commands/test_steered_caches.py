@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.daemon.commands.affected_records import Record
 from dnslb.daemon.commands.steered_caches import replaced_record_expiries
-from dnslb.model.state.steered_facts import ReplacedRecord, SteeredFacts
+from dnslb.model.steered_facts import ReplacedRecord, SteeredFacts
 from tests.cli.steer.plans import FRA, FRA_IP, NEW_IP, WWW, ZONE
 from tests.doubles.operations import make_status
 
