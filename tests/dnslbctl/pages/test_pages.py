@@ -241,6 +241,14 @@ def test_closed_startup_gate_is_not_healthy() -> None:
     assert headline(status_json).label == "STARTING"
 
 
+def test_first_page_checks_are_shown_with_their_progress() -> None:
+    checked_lb = make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"))
+    waiting_lb = make_lb_view("b.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
+    status_json = status(make_status(checked_lb, replace(waiting_lb, awaits_page_checks=True)))
+    detail = "The first page checks are done for 1 of 2 names."
+    assert headline(status_json) == ("STARTING", "warn", detail)
+
+
 def test_untested_reload_is_not_healthy() -> None:
     healthy_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
     untested_alert = make_alert("info", "reload-untested", "zone files")
