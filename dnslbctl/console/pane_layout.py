@@ -15,7 +15,6 @@ from textual.containers import Horizontal, Vertical
 from textual.widgets import Input, Label
 
 from dnslbctl.console import background
-from dnslbctl.console.columns import AGENT_COLUMNS_MAX
 from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.console.panes.header_text import BarRenderer
@@ -24,6 +23,7 @@ from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
 from dnslbctl.console.rows import REVIEW_LABEL, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
+from dnslbctl.console.tables.endpoints import AGENT_COLUMNS_MAX
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES
 from dnslbctl.console.widgets.styled_text import StyledText

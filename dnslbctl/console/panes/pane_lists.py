@@ -6,12 +6,17 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any
 
-from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.folded_rows import FoldedRows
 from dnslbctl.console.panes import row_filter_sort
 from dnslbctl.console.panes.multiselect import MarkedRows
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.steered_rows import SteeredKey
+from dnslbctl.console.tables.alerts import AlertTable
+from dnslbctl.console.tables.changes import ChangeTable
+from dnslbctl.console.tables.endpoints import EndpointTable
+from dnslbctl.console.tables.events import EventTable
+from dnslbctl.console.tables.members import MemberTable
+from dnslbctl.console.tables.table import Table
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.rowlist import RowList
@@ -59,18 +64,18 @@ class PaneManager:
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
         start time.
         """
-        cell_builders_by_pane: dict[str, Callable[[Any], Any]] = {
-            "now": self._fmt.alert_cells,
-            "endpoints": self._fmt.endpoint,
-            "members": self._fmt.member_cells,
-            "changes": self._fmt.change_cells,
-            "events": self._fmt.event_cells,
+        tables: dict[str, Table[Any]] = {
+            "now": AlertTable(fmt),
+            "endpoints": EndpointTable(fmt),
+            "members": MemberTable(fmt),
+            "changes": ChangeTable(fmt),
+            "events": EventTable(fmt),
         }
         self.panes: dict[str, Pane] = {}
         for i, name in enumerate(row_filter_sort.PANES, 1):
             rows = RowList(
-                cell_builders_by_pane[name],
-                partial(pane_columns, name, self._fmt),
+                tables[name].cells,
+                tables[name].lay_out,
                 styler,
                 is_most_urgent=_is_endpoint if name == "endpoints" else None,
                 marked_keys=self.marks.get(name, ()),

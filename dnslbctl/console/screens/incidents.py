@@ -13,9 +13,9 @@ from textual.containers import Vertical
 from dnslb.api import messages
 from dnslbctl.client import Failed, Reply
 from dnslbctl.console import background
-from dnslbctl.console.columns import Column
 from dnslbctl.console.screens.base import OverlayScreen
 from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.console.widgets.column_layout import ColumnLayout
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.pages.incidents import NO_INCIDENTS_TEXT, failure_cells, incident_cells
@@ -23,11 +23,11 @@ from dnslbctl.state.routine_failures import RoutineFailure, routine_failures
 from dnslbctl.text.output import Line, Span, sanitize
 
 _COLUMNS = (
-    Column("start UTC", 11),
-    Column("duration", 13),
-    Column("severity", 8),
-    Column("clients", 9),
-    Column("cause", 0, is_prose=True),
+    ColumnLayout("start UTC", 11),
+    ColumnLayout("duration", 13),
+    ColumnLayout("severity", 8),
+    ColumnLayout("clients", 9),
+    ColumnLayout("cause", 0, is_prose=True),
 )
 _FAILURES_NOTE = "Rows without a severity are other failures, such as routine failovers."
 

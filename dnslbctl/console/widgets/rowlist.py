@@ -24,8 +24,8 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from dnslbctl.console.columns import Column
 from dnslbctl.console.terminal.styles import TextStyler
+from dnslbctl.console.widgets.column_layout import ColumnLayout
 from dnslbctl.text.output import Span
 
 WHEEL_SCROLL_ROWS = 3
@@ -104,7 +104,7 @@ class RowList(Widget, can_focus=True):
     def __init__(
         self,
         get_row_cells: Callable[[Any], Sequence[Span]],
-        get_columns: Callable[[int], Sequence[Column]],
+        get_columns: Callable[[int], Sequence[ColumnLayout]],
         styler: TextStyler,
         *,
         is_most_urgent: Callable[[Hashable], bool] | None = None,
@@ -114,7 +114,7 @@ class RowList(Widget, can_focus=True):
         name: str | None = None,
     ) -> None:
         super().__init__(id=name)
-        self.columns: Sequence[Column] = ()
+        self.columns: Sequence[ColumnLayout] = ()
         self.keys: Sequence[Hashable] = ()
         self.key: Hashable | None = None
         # The text shown when there are no rows.
@@ -342,7 +342,7 @@ class RowList(Widget, can_focus=True):
             case _:
                 raise AssertionError(content)
 
-    def _heading(self, column: Column) -> str:
+    def _heading(self, column: ColumnLayout) -> str:
         return column.title + self._sort_mark * (column.title == self.sort_column_title)
 
     def _draw(self, cells: Sequence[Span], style: Style, gutter: str, *, has_thumb: bool) -> Strip:
@@ -485,7 +485,7 @@ class RowList(Widget, can_focus=True):
             if event.chain == 2:
                 self.action_pick()
 
-    def _column_at(self, x: int) -> Column | None:
+    def _column_at(self, x: int) -> ColumnLayout | None:
         right_edge = 2
         for i, width in self._column_layout:
             right_edge += width + 2

@@ -87,11 +87,11 @@ def is_terminal_restored(output: bytes) -> bool:
 
 def test_a_crash_restores_the_terminal_and_shows_no_secret(daemon: Daemon) -> None:
     setup_code = """
-import dnslbctl.console.rows as rows
+from dnslbctl.console.tables.alerts import AlertTable
 def fail(self, key):
     password = "swordfish-" + str(len(key))
     raise ValueError(password)
-rows.RowFormatter.alert_cells = fail"""
+AlertTable.cells = fail"""
     terminal = PtyConsole(daemon, setup_code)
     assert terminal.wait_exit() == 1
     assert is_terminal_restored(terminal.output)
