@@ -1,6 +1,6 @@
 """Logs every alert that the status shows, when it fires and when it resolves.
 
-Code that raises an alert does not log it as well. `alert_changes` decides when a line is due.
+Code that raises an alert does not log it as well. `AlertLogThrottle` decides when a line is due.
 """
 
 from __future__ import annotations

@@ -33,8 +33,8 @@ INFO_DELAY_S = 2.0
 Shorter ones are routine: at startup, every load balancer has one until its first health check.
 """
 FLAP_RECOVERIES_MIN = 2
+"""An alert is flapping if it fires again after this many recoveries within `FLAP_WINDOW_S`."""
 FLAP_WINDOW_S = 600.0
-"""An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_PERIOD_S = 60.0
 UPDATE_INTERVALS_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
 """The minimum seconds before logging the first, second, third... change of an alert's text.
@@ -43,7 +43,7 @@ The last value applies to all further changes.
 """
 
 Transition = Literal["firing", "flapping", "updated", "resolved"]
-"""The identity of an alert: its kind and subject."""
+"""What a log line reports about an alert."""
 _RateLimitKey = tuple[str, Severity, Transition]
 
 

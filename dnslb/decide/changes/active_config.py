@@ -211,13 +211,14 @@ class ActiveConfigTracker:
         same = {k for k in lbs if lbs[k] is old_lbs.get(k) and deletions.get(k) == earlier.get(k)}
         if len(same) == len(lbs) == len(old_lbs):
             return
-        self._local_digests = {
-            key: old_digests[key]
-            if key in same
-            else load_balancer_digests(lb) + deletions.get(key, b"")
-            for key, lb in lbs.items()
-            if not lb.fault
-        }
+        self._local_digests = {}
+        for key, lb in lbs.items():
+            if lb.fault:
+                continue
+            if key in same:
+                self._local_digests[key] = old_digests[key]
+            else:
+                self._local_digests[key] = load_balancer_digests(lb) + deletions.get(key, b"")
         if is_leader and self._last_inputs:
             names = {*old_digests, *self._local_digests}
             self._names_to_activate |= {
