@@ -38,8 +38,9 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     addrs = set.intersection(*({addr.address for addr in lb.down_addresses} for lb in views))
     if (address := alert.key.name) not in addrs:
         address = addrs.pop() if len(addrs) == 1 else ""
-    down_views = (lb for lb in views if lb.state == "down" or lb.has_ipv4_outage)
-    lbs = [lb.name for lb in down_views if alert.severity == "critical"]
+    lbs = []
+    if alert.severity == "critical":
+        lbs = [lb.name for lb in views if lb.state == "down" or lb.has_ipv4_outage]
     held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held_ids}
     subject = outage_subject(address, alert.severity, lbs or sorted(held_lbs) or alert.facts.names)
     return alert._replace(facts=alert.facts._replace(shown_subject=subject))

@@ -57,11 +57,13 @@ def link_to_outages(alerts: Sequence[StatusAlert]) -> list[StatusAlert]:
     The controller does this, because the journal needs the result.
     """
     outages = [alert for alert in alerts if alert.kind == Kind.OUTAGE]
+    if not outages:
+        return list(alerts)
     severities: dict[str, Severity] = {outage.subject: outage.severity for outage in outages}
     parents = {outage.subject: _covering_outage(outage.subject, outages) for outage in outages}
     outages_by_kind: dict[str, set[str | None]] = {}
     linked_alerts = list(alerts)
-    for i, alert in enumerate(alerts if outages else ()):
+    for i, alert in enumerate(alerts):
         if alert.part_of is not None or (effect := _outage_effect(alert)) is None:
             continue
         subject = _covering_outage(effect.subject, outages)
@@ -106,8 +108,10 @@ def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> 
     """Link each alert to the first of its kind's possible causes that is firing and fits it."""
     groups = group_by_kind(alert for alert in alerts if alert.kind in _CAUSES)
     candidates = {kind: _Candidates(entry_of(kind), group) for kind, group in groups.items()}
+    if not candidates:
+        return alerts
     disputed_lbs = {a.subject for a in alerts if a.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
-    for i, alert in enumerate(alerts if candidates else ()):
+    for i, alert in enumerate(alerts):
         if alert.part_of is not None or not _may_be_symptom(alert, disputed_lbs):
             continue
         kinds = (entry.id for entry in entry_of(alert.kind).causes if entry.id in candidates)

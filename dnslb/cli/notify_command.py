@@ -102,7 +102,15 @@ async def _send_test_alert(config: Config, receiver: Receiver) -> str | None:
     next_step = "no action is needed"
     alert = StatusAlert("warning", Kind.TEST, config.instance_id, now_wall, summary, next_step)
     incident_id = f"test-{int(now_wall)}"
-    incident = Incident(incident_id, "warning", now_wall, summary, (), label_of(alert), Kind.TEST)
+    incident = Incident(
+        id=incident_id,
+        severity="warning",
+        since_wall=now_wall,
+        summary=summary,
+        problems=(),
+        title=label_of(alert),
+        kind=Kind.TEST,
+    )
     resolution = Notification(incident, "resolved")
     for notification in (Notification(incident, "firing", (alert,)), resolution):
         if (failure := await sender.deliver(notification, now_wall)) is not None:

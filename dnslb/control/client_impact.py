@@ -47,7 +47,6 @@ def _has_no_healthy_server(lb: LoadBalancerView) -> bool:
 
 
 def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
-    lbs = status.loadbalancers
     down_names = [lb.name for lb in _in_service(status) if _has_no_healthy_server(lb)]
     released = (alert for alert in status.attention if alert.kind == Kind.RELEASED)
     down_names += (alert.subject for alert in released if alert.facts and alert.facts.failed)
@@ -56,6 +55,15 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
     ipv4_names = {lb.name for lb in _in_service(status) if lb.ipv4_loss and not lb.is_unserved}
     if ipv4_names := ipv4_names.difference(down_names):
         yield f"IPv4 clients cannot reach {join_limited(sorted(ipv4_names), _SHOWN_MAX)}"
+    if text := _describe_failed_addresses(status, failed_in_dns):
+        yield text
+    if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):
+        yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
+
+
+def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns) -> str:
+    """Describe the failed addresses that some clients get, or return "" if there are none."""
+    lbs = status.loadbalancers
     failures = [
         (failure["name"], failure["addresses"])
         for failure in failed_in_dns["of"]
@@ -65,18 +73,17 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
         # Only the watchdog counts addresses that were removed or have never passed their check.
         alerts = (alert for alert in status.attention if alert.subject in lbs)
         failures = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
-    if failures:
-        name, addresses = failures[0]
-        noun = "address" if len(addresses) == 1 else "addresses"
-        text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
-        if lbs[name].failing_since.keys().isdisjoint(addresses) and not failed_in_dns["names"]:
-            text += " (last seen down)"
-        omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
-        if omitted_name_count:
-            text += f", and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
-        yield text
-    if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):
-        yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
+    if not failures:
+        return ""
+    name, addresses = failures[0]
+    noun = "address" if len(addresses) == 1 else "addresses"
+    text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
+    if lbs[name].failing_since.keys().isdisjoint(addresses) and not failed_in_dns["names"]:
+        text += " (last seen down)"
+    omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
+    if omitted_name_count:
+        text += f", and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
+    return text
 
 
 def _describe_possible_effects(status: Status) -> Iterator[str]:

@@ -82,9 +82,13 @@ def why_message(
         message["answered"] = served_values
     if zone is not None and (blockers := _describe_blockers(lb, zone)):
         message["blockers"] = blockers
-    notes = [*_declaration_notes(status, lb), *shallow_check_notes(status, lb)]
-    notes += _instability_notes(status, lb)
-    if notes := [*notes, *failing_check_notes(status, lb)]:
+    notes = [
+        *_declaration_notes(status, lb),
+        *shallow_check_notes(status, lb),
+        *_instability_notes(status, lb),
+        *failing_check_notes(status, lb),
+    ]
+    if notes:
         message["notes"] = notes
     if message["provider"] and status.matching_names(lb.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(lb.name, message["provider"])

@@ -76,15 +76,7 @@ def why_page(
     if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(open_changes, now, terminal, resp.get("blockers", ()))
-    up_endpoints = []
-    get_name = namer(resp["endpoints"])
-    for endpoint in sort_endpoints(resp["endpoints"], ["state"]):
-        if endpoint_urgency(endpoint) == RANK_HEALTHY and not is_past:
-            up_endpoints.append(endpoint)
-        else:
-            lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, is_past=is_past)]
-    if up_endpoints:
-        lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, resp, terminal), terminal)]
+    lines += _endpoint_sections(resp, terminal, is_past=is_past)
     for steered in resp.get("steered", ()):
         lines += ["", *steered_name_page(steered, terminal)]
     if is_old:
@@ -98,6 +90,21 @@ def why_page(
     if resp["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
         lines += _decisions_table(resp["history"][-_PAST_DECISIONS_MAX:], now, terminal)
+    return lines
+
+
+def _endpoint_sections(resp: messages.Why, terminal: Terminal, *, is_past: bool) -> list[str]:
+    """Render a section for each endpoint that needs one, and a table of the healthy rest."""
+    lines: list[str] = []
+    up_endpoints = []
+    get_name = namer(resp["endpoints"])
+    for endpoint in sort_endpoints(resp["endpoints"], ["state"]):
+        if endpoint_urgency(endpoint) == RANK_HEALTHY and not is_past:
+            up_endpoints.append(endpoint)
+        else:
+            lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, is_past=is_past)]
+    if up_endpoints:
+        lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, resp, terminal), terminal)]
     return lines
 
 

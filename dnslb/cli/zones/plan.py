@@ -22,6 +22,7 @@ from pathlib import Path
 import trio
 
 from dnslb.advice.long_ttl import LONG_TTL
+from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.legacy_text import without_dry_run
 from dnslb.api.messages import Attention, Change
@@ -209,18 +210,8 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
         "running dnslb and its active configuration"
     )
     status, changes = run_async(partial(fetch_leader_changes, config))
-    if status["gate"] is not None:
-        raise DnslbError(f"cannot compute a plan: {status['gate']}")
-    if waiting_count := status.get("names_awaiting_checks"):
-        names_text = plural(waiting_count, "name")
-        raise DnslbError(f"cannot compute a plan: waiting for the first checks of {names_text}")
-    missing = [alert["subject"] for alert in status["attention"] if alert["kind"] == Kind.NO_ZONE]
     unread_zones = [zone["name"] for zone in status["zones"] if zone["error"]]
-    if status["unread_names"] > len(missing) and not unread_zones:
-        raise DnslbError(
-            "the running dnslb has not read all zones yet, so it has no complete plan; see "
-            "dnslbctl status"
-        )
+    _require_complete_plan(status, unread_zones)
     notes = [
         f"{alert['sentence']}; {alert['next']}" if alert["kind"] == LONG_TTL else alert["sentence"]
         for alert in status["attention"]
@@ -239,6 +230,21 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
     if exit_code and id_ is not None:
         raise _outdated_plan_error(id_)
     return exit_code
+
+
+def _require_complete_plan(status: messages.Status, unread_zones: Sequence[str]) -> None:
+    """Raise `DnslbError` if the daemon still waits for reports, checks or zones."""
+    if status["gate"] is not None:
+        raise DnslbError(f"cannot compute a plan: {status['gate']}")
+    if waiting_count := status.get("names_awaiting_checks"):
+        names_text = plural(waiting_count, "name")
+        raise DnslbError(f"cannot compute a plan: waiting for the first checks of {names_text}")
+    missing = [alert["subject"] for alert in status["attention"] if alert["kind"] == Kind.NO_ZONE]
+    if status["unread_names"] > len(missing) and not unread_zones:
+        raise DnslbError(
+            "the running dnslb has not read all zones yet, so it has no complete plan; see "
+            "dnslbctl status"
+        )
 
 
 def _print_daemon_plan(

@@ -63,8 +63,9 @@ def find_split_horizon_errors(
     """Yield the key or endpoint index and the message of each error in per-provider tables."""
     endpoints = table.get("endpoints")
     entries: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
-    for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
-        entries.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
+    if isinstance(endpoints, list):
+        for i, item in enumerate(endpoints):
+            entries.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
     for location, values_by_provider in entries:
         if not isinstance(values_by_provider, dict):
             continue

@@ -113,8 +113,14 @@ def _describe_remainder(withdrawals: Sequence[Move], status: Status) -> str:
         text = f"no healthy {'or '.join(families)}address remains"
         name_count = len({key.name for key in worst_keys})
         return text if name_count == len(_names(withdrawals)) else f"{text} in {name_count} of them"
-    text = "and ".join(f"{fewest} {family}" for family in families or [""])
-    text += "address" if fewest == 1 else "addresses"
-    text += " remains" if fewest == 1 and len(families) <= 1 else " remain"
+    text = _describe_remaining_count(fewest, families)
     is_exact = len(worst_keys) == len(counts) and not has_failed_address
     return text if is_exact else f"at least {text}"
+
+
+def _describe_remaining_count(count: int, families: Sequence[str]) -> str:
+    """Return a clause such as "2 IPv4 and 2 IPv6 addresses remain"."""
+    text = "and ".join(f"{count} {family}" for family in families or [""])
+    text += "address" if count == 1 else "addresses"
+    text += " remains" if count == 1 and len(families) <= 1 else " remain"
+    return text

@@ -613,19 +613,21 @@ class EventDecoder:
         if line.messages:
             delta = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
             reasons = {i: r for i, r in {**reasons, **delta}.items() if r is not None}
+        arrived_mono, arrived_wall = line.arrived
         report = Report(
-            line.agent,
-            monitors,
-            votes,
-            *line.arrived,
-            reasons,
-            line.complete,
-            line.age_s,
-            line.sent_wall,
-            line.stored,
-            line.via,
-            line.expiring,
-            line.cut_off,
+            agent=line.agent,
+            monitors=monitors,
+            votes=votes,
+            arrived_mono=arrived_mono,
+            arrived_wall=arrived_wall,
+            reasons=reasons,
+            complete=line.complete,
+            age_s=line.age_s,
+            sent_wall=line.sent_wall,
+            stored=line.stored,
+            via=line.via,
+            cert_expiries=line.expiring,
+            is_cut_off=line.cut_off,
         )
         self._last_report_by_agent[line.agent] = line.monitors, report
         return report
