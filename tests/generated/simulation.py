@@ -37,6 +37,7 @@ from tests.generated import config_files, io_doubles, receiver
 from tests.generated.agents import StandaloneAgentRunner
 from tests.generated.full_disk import FillableDisk
 from tests.generated.ground_truth import GroundTruth, LoggedAlert
+from tests.generated.isolation import ENV_OVERRIDES
 from tests.generated.name_servers import FakeNameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, InMemoryNetwork, Service
 from tests.generated.oracle import Violation
@@ -328,6 +329,8 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     }
     random.seed(rng.random())
     with ExitStack() as stack:
+        # Whoever runs a scenario, botocore must not look for this machine's credentials.
+        stack.enter_context(mock.patch.dict(os.environ, ENV_OVERRIDES))
         for target, replacement in replacements.items():
             stack.enter_context(mock.patch(target, replacement))
         yield
