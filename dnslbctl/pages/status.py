@@ -458,7 +458,7 @@ def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["unverified"]:
         notices = {(alert["kind"], alert["subject"]) for alert in root_cause_alerts(status)}
         has_notice = (Kind.NOT_VERIFIED, zone["name"]) in notices
-        reason = "see the notice below" if has_notice else zone["unverified"]
+        reason = "see the alert below" if has_notice else zone["unverified"]
         text += f", not verified on its name servers ({reason})"
     if zone["in_flight"]:
         text += ", write in progress"

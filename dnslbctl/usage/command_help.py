@@ -90,7 +90,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "servers, worst first: PARTLY is the time when only some of their checks failed. "
             f"{_PARTIAL_NAME_HELP}"
         ),
-        "availability www --since 30d",
+        "availability www --since 24h",
         "availability --by server",
     ),
     "overrides": ("Each is listed with who set it, why, and when it expires.", "overrides"),
