@@ -39,16 +39,16 @@ This alert's title is "[outage](#outage)". Search this page for your alert's tit
 "unstable leadership", or for its kind, such as `raft-slow`.
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
-[notices](#notices). If one alert causes others, you get one notification for all of them. Fix the
-cause first. For a name that a team has declared but that has never been in service, alerts are
-warnings at most.
+[info alerts](#info-alerts). If one alert causes others, you get one notification for all of them.
+Fix the cause first. For a name that a team has declared but that has never been in service, alerts
+are warnings at most.
 
 In the commands below, `FILE` is dnslb's configuration, `NAME` is a load balancer, and `SERVER` is
 an authoritative name server of the zone.
 """
-NOTICES_HEADER = """## Notices
+NOTICES_HEADER = """## Info alerts
 
-These have the severity `info`. They appear in `dnslbctl status`, and send no notification.
+These appear in `dnslbctl status`, and send no notification.
 
 | title | kind | meaning | what to do |
 |---|---|---|---|"""
