@@ -13,17 +13,19 @@ import pytest
 import trio
 
 from dnslb.cli.init import survey
+from dnslb.cli.init.cloudflare_route53_settings import connect_native_provider
 from dnslb.cli.init.credentials import with_credentials_file
 from dnslb.cli.init.findings import describe_findings
 from dnslb.cli.init.hosted_services import detect_hosted_service
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
 from dnslb.cli.init.render import render_config
-from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
+from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location, provider_toml_lines
 from dnslb.cli.main import run
 from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
+from tests.cli.init.sample_data import BIND_SETTINGS, BIND_ZONE_LOCATION
 from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
@@ -221,6 +223,18 @@ def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
     moto_route53.denied_actions.add("ListHostedZones")
     with pytest.raises(DnslbError, match="--route53-zones ZONE=ID"):
         look_up_www()
+
+
+def test_verify_servers_is_written_for_a_detected_provider() -> None:
+    options = {"verify-servers": "127.0.0.1:5353,127.0.0.2"}
+    locations = trio.run(connect_native_provider, {WWW: BIND_ZONE_LOCATION}, options)
+    lines = provider_toml_lines([locations[WWW]])
+    assert tomllib.loads("\n".join(lines)) == BIND_SETTINGS | options
+
+
+def test_invalid_verify_servers_is_rejected_for_a_detected_provider() -> None:
+    with pytest.raises(DnslbError, match="expected an IP address or a host name, found 'a b'"):
+        trio.run(connect_native_provider, {WWW: BIND_ZONE_LOCATION}, {"verify-servers": "a b"})
 
 
 def test_flag_of_another_provider_is_rejected(moto_route53: MotoRoute53) -> None:
