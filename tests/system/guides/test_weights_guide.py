@@ -157,7 +157,8 @@ def test_drain_waits_for_the_replaced_ttl_after_a_restart(
 def test_most_specific_location_wins_through_unbound(
     harness: SteeringHarness, start_powerdns: StartPdns, tmp_path: Path, version: str, name: str
 ) -> None:
-    require_program("libgeoipbackend.so")
+    if version == "4.7":  # The unpacked versions have their own.
+        require_program("libgeoipbackend.so")
     server = start_powerdns(version, geoip_settings(tmp_path))
     harness.start_with(powerdns_toml(server), POOLS, IAD_POOL)
     tables = LOCATIONS.replace(f"cdn.{ZONE}", name)
