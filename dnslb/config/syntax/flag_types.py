@@ -21,7 +21,6 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import (
     EXPECTED_DURATION,
     EXPECTED_PERCENTAGE,
-    format_duration,
     is_world_readable,
     parse_duration,
     parse_percentage,
@@ -31,6 +30,7 @@ from dnslb.config.syntax.value_parsing import (
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url, parse_address
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.durations import format_duration
 from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.config.syntax.value_parsing import format_duration, parse_duration, parse_percentage
+from dnslb.config.syntax.value_parsing import parse_duration, parse_percentage
 from dnslb.errors import InvalidValue
+from dnslb.model.durations import format_duration
 
 
 @pytest.mark.parametrize(
