@@ -61,6 +61,32 @@ def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
     assert list(tracker.due(now, None)) == []
 
 
+def kinds_sent_without_a_leader(alerts, stored_incidents=()):
+    tracker = IncidentTracker("example", lambda: 1, START)
+    tracker.set_stored_incidents(stored_incidents)
+    problems = {alert.key: Problem(alert, alert.key) for alert in alerts}
+    for second in range(15):
+        now = START.advanced_by(second)
+        tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
+    return [message.incident.kind for _, message in tracker.due(now, None)]
+
+
+def test_warning_about_the_lease_does_not_suppress_a_page_without_a_leader():
+    outage = StatusAlert.new("critical", *ALL_DOWN, "bad", "look")
+    warning = StatusAlert.new("warning", Kind.RAFT_SLOW, "raft", "slow", "look")
+    assert kinds_sent_without_a_leader([outage, warning]) == [Kind.ALL_DOWN]
+
+
+def test_warning_sent_by_the_last_leader_does_not_suppress_a_page_without_a_leader():
+    leader, _ = leader_with_unstored_page(ALL_DOWN)
+    [page] = leader.tracker.shared_log.incidents
+    [alert] = page.problems
+    warning = replace(page, severity="warning", problems=(alert._replace(severity="warning"),))
+    outage = StatusAlert.new("critical", *ALL_DOWN, "bad", "look")
+    assert kinds_sent_without_a_leader([outage], (page,)) == []
+    assert kinds_sent_without_a_leader([outage], (warning,)) == [Kind.ALL_DOWN]
+
+
 @pytest.mark.parametrize(("name", "message_count"), [("www", 0), ("api", 1)])
 def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, message_count):
     leader, _ = leader_with_unstored_page(ALL_DOWN)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -10,6 +12,7 @@ from trio.testing import MockClock
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.daemon.notify import receiver_queue
@@ -195,3 +198,23 @@ async def test_invalid_entry_is_reported_before_there_is_a_page(autojump_clock: 
         await trio.sleep(RESOLVE_S + 5)
     assert member.inboxes["pager"].states("notify-failed") == BOTH_STATES
     assert member.inboxes["chat"].messages == []
+
+
+async def test_reload_uses_the_new_url_of_a_secret_file(
+    autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Otherwise the file is reread before each message, which would hide a reload without effect.
+    keep_settings = AsyncMock(side_effect=lambda config, receiver: (config, receiver))
+    monkeypatch.setattr(receiver_queue.SecretRereader, "receiver", keep_settings)
+
+    def config(name: str) -> NotifyConfig:
+        return NotifyConfig(to=(Receiver(1, name, url=Secret(name, tmp_path / "url")),))
+
+    async with running_notifier(FakeStore(), FakeStore(), config=config("old")) as member:
+        member.fire(("no-zone", "api"))
+        await trio.sleep(300)
+        member.notifier.reconfigure(config("new"))
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(PAGE_S)
+    assert member.inboxes["old"].states("no-zone") == ["firing"]
+    assert member.inboxes["new"].states() == ["firing"]
