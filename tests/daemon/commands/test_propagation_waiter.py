@@ -467,3 +467,16 @@ async def test_server_is_not_safe_to_stop_if_dnslb_cannot_know(autojump_clock: M
         assert (await rig.stop_advice()).startswith("the TTL has passed, but the change could not")
         rig.update_status(lease=None)
         assert (await rig.stop_advice()).startswith("clients may still use it")
+
+
+async def test_no_countdown_if_the_drain_expires_before_the_ttl_ends(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    drain = replace(DRAIN, expires_wall=rig.clock.now().wall + 30)
+    endpoint = ep(DRAIN.endpoint, published=False, counts_as="drained", override=drain)
+    api = make_lb_view("api.example.org", endpoint)
+    rig.update_status(loadbalancers={**rig.status.loadbalancers, api.name: api})
+    async with rig.tracking_drains():
+        await trio.sleep(10)
+        assert await rig.stop_advice() == "do not stop: the drain expires too soon; extend it"

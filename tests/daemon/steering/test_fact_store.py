@@ -80,3 +80,13 @@ async def test_only_the_leader_accepts_a_report(autojump_clock: MockClock, rig: 
     rig.status.set(replace(rig.status.value, is_writer=False))
     with pytest.raises(CommandRefused, match="not the leader"):
         await rig.watch.record_write(WRITE)
+
+
+async def test_nothing_is_stored_after_the_lease_is_lost(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    await rig.watch.record_write(WRITE)
+    rig.status.set(replace(rig.status.value, is_writer=False))
+    commit_count = rig.store.commit_count
+    await trio.sleep(WRITE.cached_s + 10)
+    assert rig.store.commit_count == commit_count

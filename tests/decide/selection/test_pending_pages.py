@@ -214,3 +214,11 @@ def test_detected_checks_share_a_commit_until_an_address_fails() -> None:
     assert set(sim.state.checkpoint.checks) == {first}
     report({first, second}, closed=B)
     assert sim.dns(second) == (A,)
+
+
+def test_address_whose_role_is_not_checked_is_no_alternative() -> None:
+    old = restarted(STANDBYS)
+    lb = replace(old.settings.by_name[WWW], role="primary")
+    sim = ControllerSim(settings(lb), records=old.records, state=old.state, now=old.now).start()
+    report_ports(sim, A)
+    assert sim.dns(WWW) == (A,)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import tempfile
 from base64 import b64encode
+from unittest.mock import Mock
 
 import pytest
 
 from dnslb.election.kubernetes.api_codec import ApiRequest, ObjectKind
-from dnslb.errors import KubernetesTemporary
+from dnslb.errors import ConfigError, KubernetesTemporary
 from dnslb.net.kubernetes import reloading_connection
 from dnslb.net.kubernetes.session import ApiSession, make_connector
+from dnslb.net.system.replaced_files import ReplacementWarning, file_signatures
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import running_api
 from tests.patience import WAIT_TIMEOUT_S
@@ -83,3 +85,19 @@ async def test_watch_does_not_resume_at_another_server(session, kubeconfig):
     kubeconfig.write_text(kubeconfig.read_text().replace("127.0.0.1", "127.0.0.2") + "\n")
     with pytest.raises(KubernetesTemporary, match="has a new server"):
         await session.open_watch(ApiRequest("watch", ObjectKind.LEASE, NAMESPACE, NAME), "1")
+
+
+def test_failed_reload_is_retried_although_the_files_are_unchanged(tmp_path, monkeypatch):
+    monkeypatch.setattr(reloading_connection, "RELOAD_WAIT_S_MAX", WAIT_TIMEOUT_S)
+    boot_s = Mock(return_value=0.0)
+    monkeypatch.setattr(reloading_connection, "boot_s", boot_s)
+    path = tmp_path / "kubeconfig"
+    old = Mock(files=file_signatures([path]))
+    path.write_text("new credentials")
+    new = Mock(files=file_signatures([path]))
+    old.reloaded.side_effect = [ConfigError("the plugin failed"), new]
+    connection = reloading_connection.ReloadingConnection(old, ReplacementWarning())
+    for _ in range(2):
+        assert connection.request(READ, None, Mock()) is old.request.return_value
+    boot_s.return_value = reloading_connection.RELOAD_RETRY_S
+    assert connection.request(READ, None, Mock()) is new.request.return_value
