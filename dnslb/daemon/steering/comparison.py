@@ -1,8 +1,8 @@
 """Compares the providers' steering records with the configuration, on the leader.
 
 Answers cannot show a record's weights, so it is read through the provider's API: after a reload, a
-leader change or ``dnslb steer``, every minute while it differs, and otherwise rarely. One name is
-read at a time, at the lowest rank in the provider's queue. A failed read changes no result.
+sync, a leader change or ``dnslb steer``, every minute while it differs, and otherwise rarely. One
+name is read at a time, at the lowest rank in the provider's queue. A failed read changes no result.
 """
 
 from __future__ import annotations
@@ -125,6 +125,12 @@ class RecordComparer:
             comparison.due_mono = min(comparison.due_mono, self._clock.now().mono)
             by_name[steered.name] = comparison
         self._by_name.set(by_name)
+
+    def compare_zone_soon(self, zone: str) -> None:
+        """Compare a zone's names again. Their results stand until then."""
+        for comparison in self._by_name.value.values():
+            if zone in comparison.zones:
+                comparison.due_mono = min(comparison.due_mono, self._clock.now().mono)
 
     def check_zones(self, steered: SteeredName, lookup: PoolLookup) -> None:
         """Compare a name again if it has other zones now, as when a second provider is slower."""

@@ -81,7 +81,7 @@ class PowerDnsSteering:
         rrsets = _group_by_rrset(current.records).values()
         contents = {record.value for rrset in rrsets for record in rrset}
         if contents == {lua.cname_content(steered)}:
-            return True
+            return not current.other_rtypes  # The CNAME would hide those.
         published_rtypes = {rtype for rtypes in rtypes_by_pool.values() for rtype in rtypes}
         required = {lua.address_content(steered, rtype) for rtype in published_rtypes}
         allowed = {lua.address_content(steered, rtype) for rtype in ADDRESS_RTYPES}

@@ -10,6 +10,7 @@ from trio.testing import MockClock
 
 from dnslb.model.steering import Pool, SteeredName
 from dnslb.providers.common.call_order import JobRank, Turn
+from dnslb.providers.common.service_zone import ServiceRecord
 from dnslb.providers.powerdns import lua
 from dnslb.verify.dns_query import Records
 from tests.daemon.steering.watch_rig import (
@@ -25,6 +26,7 @@ from tests.daemon.steering.watch_rig import (
     WatchRig,
     rig,
 )
+from tests.verify.harness import ZONE
 
 __all__ = ["rig"]
 
@@ -73,6 +75,26 @@ async def test_failed_read_changes_nothing(
     await rig.serve(TO_POOL, 30)
     assert rig.provider.read_count > 1
     assert rig.watch.views[WWW] == view
+
+
+@pytest.mark.parametrize(("zone", "state"), [(ZONE, "unverified"), ("example.net", "verified")])
+async def test_sync_finds_an_edit_in_its_zone(
+    autojump_clock: MockClock, rig: WatchRig, zone: str, state: str
+) -> None:
+    await rig.serve(TO_POOL)
+    rig.provider.contents = [lua.cname_content(NO_CANARY)]
+    rig.watch.compare_zone_soon(zone)
+    assert await rig.serve(TO_POOL, 1) == state
+
+
+async def test_cname_that_hides_other_records_is_not_applied(
+    autojump_clock: MockClock, rig: WatchRig
+) -> None:
+    rig.provider.other_records = [ServiceRecord(WWW, "MX", 60, "10 mail.example.org.")]
+    assert await rig.serve(TO_POOL) == "unverified"
+    assert "steer apply" in rig.watch.views[WWW].sentence
+    rig.provider.contents = [lua.address_content(STEERED, "A")]
+    assert await rig.serve(Records((FRA_IP,), 60), 61) == "verified"
 
 
 async def test_unread_record_is_neither_verified_nor_resolved(

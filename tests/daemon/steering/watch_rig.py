@@ -71,6 +71,7 @@ class LuaProvider:
 
     def __init__(self) -> None:
         self.contents = [lua.cname_content(STEERED)]
+        self.other_records: list[ServiceRecord] = []
         self.is_down = False
         self.latency_s = 0.0
         self.read_count = 0
@@ -81,6 +82,7 @@ class LuaProvider:
     async def _read(self, zone: str, names: list[str]) -> ZoneContents:
         self.read_count += 1
         records = [ServiceRecord(WWW, "LUA", 60, content) for content in self.contents]
+        records += self.other_records
         await trio.sleep(self.latency_s)
         if self.is_down:
             raise ProviderTemporary("the API is down")

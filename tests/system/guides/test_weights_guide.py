@@ -301,6 +301,9 @@ def test_each_provider_gets_the_record_that_fits_its_other_records(
     harness.wait_state("verified")
     assert resolve(servers["a"].port, rtype="MX") == "10 mail.example.org."
     assert servers["a"].records(ZONE)[WWW, "A"] == (60, ["#192.0.2.77"])
+    servers["b"].change(ZONE, make_api_rrset(WWW, "MX", "10 mail.example.org."))
+    assert harness.ctl("sync").returncode == 0
+    harness.wait_sentence("not applied")
     assert harness.stop() == 0
     harness.steer("undo", f"{WWW}@b", "--yes")
     assert resolve(servers["a"].port) in (FRA_IP, NEW_IP)
