@@ -384,12 +384,13 @@ async def test_wait_covers_the_ttl_of_a_steered_name_that_returns_addresses(
     assert f"the steered name cdn.{ZONE} is not verified" in str(reply)
 
 
+@pytest.mark.parametrize("timeout_s", [20, 100])
 async def test_wait_fails_while_a_steered_name_returns_the_address(
-    autojump_clock: MockClock,
+    autojump_clock: MockClock, timeout_s: int
 ) -> None:
     rig = WaitRig()
     rig.steer(Records((DRAINED_IP,), 60))
-    reply = await rig.wait(100)
+    reply = await rig.wait(timeout_s)
     assert not reply.ok
     assert f"still returns {DRAINED_IP} for cdn.{ZONE}" in str(reply)
 
