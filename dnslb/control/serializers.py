@@ -136,9 +136,10 @@ def status_message(
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
         "incidents": [incident_message(incident) for incident in status.incidents],
+        "names_awaiting_checks": sum(view.awaits_page_checks for view in lbs),
     }
-    if waiting_count := sum(view.awaits_page_checks for view in lbs):
-        message["names_awaiting_checks"] = waiting_count
+    if not message["names_awaiting_checks"]:
+        del message["names_awaiting_checks"]
     return message
 
 
