@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from math import ceil
 
-from dnslb.api.legacy_text import change_reason, split_change_reason
+from dnslb.api.legacy_text import change_reason
 from dnslb.model.dns.records import Change, RRset
+from dnslb.model.explanation import format_explanation
 
 IsEnough = Callable[[Sequence[Change]], bool]
 """Returns whether a name has enough addresses in DNS after these changes to it."""
@@ -34,9 +35,11 @@ def reduce_changes(
     min_refusals = refusals[additions[0]]
     least_refused_count = sum(refusals[address] == min_refusals for address in additions)
     min_count = ceil(least_refused_count / 2 ** min(min_refusals, 20))
-    addition_counts = range(min_count, len(additions))
+    addition_counts = list(range(min_count, len(additions)))
     has_withdrawals = any(change.withdrawals for change in changes)
-    for count in (0, *addition_counts) if has_withdrawals else addition_counts:
+    if has_withdrawals:
+        addition_counts.insert(0, 0)
+    for count in addition_counts:
         partial_changes = _nonempty_parts(changes, additions[:count])
         if partial_changes and (not has_withdrawals or has_enough_addresses(partial_changes)):
             return partial_changes
@@ -60,5 +63,5 @@ def _limit_additions(change: Change, allowed_addresses: Sequence[str]) -> Change
     if new_rrset == change.after:
         return change
     subchange = replace(change, after=new_rrset)
-    _, reason = split_change_reason(change.reason)
+    reason = format_explanation(change.explanation)
     return replace(subchange, reason=change_reason(subchange.added, subchange.withdrawals, reason))
