@@ -120,8 +120,7 @@ class _DigestComparison:
 def _without_configuration_changes(
     d: RRsetDifference, digests: bytes | None, sources: tuple[EndpointSource, ...]
 ) -> RRsetDifference:
-    """Return the RRset difference ``d`` without the changes that only this instance's configuration
-    causes.
+    """Return ``d`` without the changes that only this instance's configuration causes.
 
     ``digests`` has the load balancer's digests in the active configuration. It is None if that
     does not have this load balancer. ``sources`` are its discovery sources as configured here.
@@ -268,9 +267,7 @@ class ActiveConfigTracker:
 
     @property
     def active_digests(self) -> ConfigDigests | None:
-        """The cluster's active configuration, or None if none is stored or this is a single
-        instance.
-        """
+        """The cluster's active configuration; None if none is stored, or for a single instance."""
         digests = self.pending_digests or self._stored
         return digests if self._digest and digests.digest else None
 

@@ -18,9 +18,7 @@ class FailureOnsets:
     def __init__(self) -> None:
         self._report: Report | None = None
         self._failing_since_mono: dict[int, float] = {}
-        """When each failing monitor's check began to fail, by the monitor's index in the latest
-        report.
-        """
+        """When each monitor began to fail, by its index in the latest report."""
 
     def add_report(self, report: Report, seen_mono: float) -> None:
         old_report, self._report = self._report, report

@@ -149,5 +149,7 @@ class RemovedAddressTracker:
         ``empty_sources`` are those sources.
         """
         missing_sources = {source.place for source in lb.missing}
-        sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._last_sources
+        sources = self._last_sources
+        if empty_sources:
+            sources = dict.fromkeys(owned, empty_sources) | sources
         return frozenset(a for a, origins in sources.items() if missing_sources.issubset(origins))

@@ -62,8 +62,10 @@ def _outranks(orphan: Override, override: Override) -> bool:
 def overridden_removed_addresses(health: BalancerHealth, context: EvaluationContext) -> set[str]:
     """Return the addresses in DNS that are no longer configured, and are drained or forced down."""
     overrides = context.operator.by_address
+    if not overrides:
+        return set()
     name = health.lb.name
-    published_addresses = (context.dns_addrs or ()) if overrides else ()
+    published_addresses = context.dns_addrs or ()
     return {a for a in published_addresses if (name, a) in overrides and a not in health.dampers}
 
 
@@ -104,7 +106,10 @@ class OverrideHistory:
         self.active = {}
         self.ended = {}
         for addr in health.addresses:
-            if override := effective_override([overrides[p] for p in addr.positions if overrides]):
+            override = None
+            if overrides:
+                override = effective_override([overrides[p] for p in addr.positions])
+            if override:
                 self.active[addr.address] = override
             elif override := previous_by_address.get(addr.address):
                 was_forced_up = override.kind == "force-up"

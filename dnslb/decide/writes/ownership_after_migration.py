@@ -1,6 +1,4 @@
-"""Determines which records are still ours after a zone's provider, server, account or owner id has
-changed.
-"""
+"""Determines which records are still ours after a change of provider, server, account or owner."""
 
 from __future__ import annotations
 
