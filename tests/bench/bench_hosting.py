@@ -12,8 +12,8 @@ Each program and size gets its own reference installation, which needs root. The
     application  the same if the server returns 502 for all sites; PowerDNS checks only the port
     restart      the same as kill, if the program has only just been started again
 
-Times include querying every name once. CPU and memory are those of the busiest member, without
-BIND. No row should page. Reported, not asserted.
+CPU and memory are those of the busiest member, without BIND. No row should page. Reported, not
+asserted.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ from tests.system.reference.web_server import WebServer
 ROWS = ("idle", "kill", "limited", "application", "restart")
 PROGRAMS = ("dnslb", "powerdns", "baseline")
 NAMES_MAX = 10_000
+SAMPLE_SIZE = 20
 POLL_S = 0.05
 STATUS_POLL_S = 5.0
 """Rare, because the response costs dnslb CPU."""
@@ -143,7 +144,7 @@ class Trial:
     def _first_start(self) -> str:
         began_at = time.monotonic()
         self._program.start()
-        self._wait_until_healthy(self._site.servers[0])
+        self._wait_until_healthy()
         used_s = max(self._cpu_times())
         return f"{time.monotonic() - began_at:.0f} s ({used_s:.1f} CPU-s)"
 
@@ -174,41 +175,49 @@ class Trial:
         began_at = time.monotonic()
         self._failed_server = server
         fail(server)
-        if late_count := self._wait_for_names(server, self._timeout_s, is_published=False):
-            return f"in {plural(late_count, 'name')} after {self._timeout_s:g} s"
-        return f"{time.monotonic() - began_at:.1f} s ({self._cpu_s_since(old_times):.2f} CPU-s)"
+        # Querying all names can take longer than the failover, so a sample is timed first.
+        all_names = sorted(self._site.names, reverse=True)
+        names = all_names[:: max(1, len(all_names) // SAMPLE_SIZE)]
+        while True:
+            self._wait_for_names(names, began_at + self._timeout_s)
+            elapsed_s = time.monotonic() - began_at
+            used_s = self._cpu_s_since(old_times)
+            names = self._wait_for_names(all_names, deadline=began_at)
+            if not names:
+                return f"{elapsed_s:.1f} s ({used_s:.2f} CPU-s)"
+            if elapsed_s >= self._timeout_s:
+                return f"in {plural(len(names), 'name')} after {self._timeout_s:g} s"
 
     def _repair(self) -> None:
         if (server := self._failed_server) is not None:
             self._failed_server = None
             server.fail_requests(0)
             server.start()
-            self._wait_until_healthy(server)
+            self._wait_until_healthy()
             time.sleep(SETTLE_S)
 
-    def _wait_until_healthy(self, server: WebServer) -> None:
+    def _wait_until_healthy(self) -> None:
         deadline = time.monotonic() + HEALTHY_WAIT_S_MAX
-        if self._wait_for_names(server, HEALTHY_WAIT_S_MAX, is_published=True):
-            raise TimeoutError(f"{server.name} was not published for all names")
+        if self._wait_for_names(self._site.names, deadline):
+            raise TimeoutError("some names still lack a server")
         while not self._program.is_healthy():
             if time.monotonic() > deadline:
                 raise TimeoutError("the names did not become healthy")
             time.sleep(STATUS_POLL_S)
 
-    def _wait_for_names(self, server: WebServer, timeout_s: float, *, is_published: bool) -> int:
-        """Wait until all names have a server's address, or none; return how many still differ."""
-        deadline = time.monotonic() + timeout_s
-        names = sorted(self._site.names, reverse=True)
+    def _wait_for_names(self, names: Sequence[str], deadline: float) -> list[str]:
+        """Wait until the names have exactly the working servers; return those that still differ."""
+        names = list(names)
         with self._site.netns.inside(), socket.socket(type=socket.SOCK_DGRAM) as sock:
             sock.settimeout(10)
             sock.connect(self._program.dns_address)
-            expected = {s.ipv4 for s in self._site.servers if is_published or s is not server}
+            expected = {s.ipv4 for s in self._site.servers if s is not self._failed_server}
             while names and time.monotonic() < deadline:
                 if self._query(sock, names[-1]) == expected:
                     names.pop()
                 else:
                     time.sleep(POLL_S)
-            return sum(self._query(sock, name) != expected for name in names)
+            return [name for name in names if self._query(sock, name) != expected]
 
     def _query(self, sock: socket.socket, name: str) -> set[str]:
         try:
