@@ -17,7 +17,7 @@ MUTATIONS = {
         "dnslb.decide.health.recurrence.Recurrence.repeated_outages", None, "unpaged"
     ),
     "flap damping keeps the only working server out": Mutation(
-        "dnslb.decide.selection.candidates._publishes_working_address", lambda *_: True, "missing"
+        "dnslb.decide.selection.candidates._addresses_without_alternative", lambda *_: (), "missing"
     ),
     "a server that fails 30% of its requests is called healthy": Mutation(
         "dnslb.daemon.alerting.unstable_servers.SERVERS_MAX", 0, "nothing was sent"
