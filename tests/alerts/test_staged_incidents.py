@@ -843,6 +843,33 @@ def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, i
     assert API in messages[-1]
 
 
+@pytest.mark.parametrize(("last_server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
+@pytest.mark.parametrize("down_after_s", [0, 15])
+def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
+    last_server, incident_count, down_after_s
+):
+    shop = make_balancer("shop.example.org", A, B, last_server, down_after_s=down_after_s)
+    notifier = NotifyingController(
+        guarded(WWW, A, B, IP_C), make_balancer(API, A, B), shop, guard=GuardSettings(1.0)
+    )
+    notifier.sim.vote_all({A: "down", B: "down"})
+    messages = notifier.collect_incidents(20)
+    notifier.sim.vote_all({last_server: "down"})
+    messages += notifier.collect_incidents(30)
+    assert len(messages) == len(notifier.log.incidents) == incident_count
+
+
+def test_standby_that_recovered_earlier_takes_over_without_a_recovery():
+    standby = make_endpoint(f"tcp://{B}:80", priority=1)
+    notifier = NotifyingController(make_balancer(WWW, A, standby))
+    for votes in ({B: "down"}, {B: "up"}, {A: "down"}):
+        notifier.sim.vote_all(votes)
+        notifier.watch(10)
+    (payload,) = notifier.failover_payloads
+    assert payload["text"].startswith(f"failover: {A} failed")
+    assert "recovery" not in payload["text"]
+
+
 def test_brief_failure_of_the_last_server_does_not_page_again():
     notifier = held_deploy()
     notifier.sim.vote_all({IP_C: "down"})
