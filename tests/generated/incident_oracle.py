@@ -199,7 +199,13 @@ class IncidentOracle(Grouping):
     def _is_further_failure(
         self, incident: _Incident, linked: LinkedAlert, causes: set[Cause]
     ) -> bool:
-        """Return whether an alert only reports more failed servers in the names of a page."""
+        """Return whether an alert only reports more failed servers of the names of a page.
+
+        It may be about another name, in which one of the page's servers has failed too.
+        """
+        pool = {("server", one) for servers in incident.servers_by_name.values() for one in servers}
+        if causes & incident.causes and causes <= pool:
+            return True
         names = {copy.name.fqdn for copy in self._alert_oracle.copies_of(linked.alert)}
         are_servers = all(cause[0] == "server" for cause in causes - incident.causes)
         return bool(names) and names <= incident.servers_by_name.keys() and are_servers
