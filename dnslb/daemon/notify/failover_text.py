@@ -33,7 +33,7 @@ def server_lines(moves: Sequence[Move], status: Status) -> list[str]:
     if withdrawals := [move for move in moves if move.is_withdrawal]:
         lines.append(
             f"failover: {_list(_addresses(withdrawals))} failed{_describe_cause(withdrawals)}, "
-            f"withdrawn from {_describe_names(withdrawals)}; "
+            f"{_describe_outcome(withdrawals, status)}; "
             f"{_describe_remainder(withdrawals, status)}"
         )
     if returns := [move for move in moves if not move.is_withdrawal]:
@@ -73,6 +73,24 @@ def _names(moves: Sequence[Move]) -> list[str]:
 def _describe_names(moves: Sequence[Move]) -> str:
     names = _names(moves)
     return names[0] if len(names) == 1 else plural(len(names), "name", grouped=True)
+
+
+def _describe_outcome(withdrawals: Sequence[Move], status: Status) -> str:
+    """Say where the addresses are now, because a name that has gone down may take them back."""
+    withdrawn = []
+    kept = []
+    for move in withdrawals:
+        view = status.loadbalancers[move.change.key.name]
+        if view.state == "down" and move.address in (view.published or ()):
+            kept.append(move)
+        else:
+            withdrawn.append(move)
+    clauses = []
+    if withdrawn:
+        clauses.append(f"withdrawn from {_describe_names(withdrawn)}")
+    if kept:
+        clauses.append(f"kept in {_describe_names(kept)} as a last resort")
+    return ", ".join(clauses)
 
 
 def _describe_cause(moves: Sequence[Move]) -> str:
