@@ -161,6 +161,11 @@ FILES = {
     ),
     "octoDNS argument": CredentialFile("$secret", _OCTODNS + 'token = "file:$path"'),
     "octoDNS key file": CredentialFile('{\n  "private_key": "$secret"\n}', load=load_octodns_class),
+    "etcd password": CredentialFile(
+        "$secret",
+        'agents = ["fra"]\netcd = ["http://$server"]\n'
+        'etcd-user = "kim"\netcd-password = "file:$path"',
+    ),
     "receiver": CredentialFile(
         "json://$server/$secret", '[notify]\nto = ["file:$path"]', client=receiver_client
     ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import random
-import re
 import traceback
 from base64 import b64decode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -16,6 +15,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.notify.delivery import signature_headers
 from dnslb.errors import DnslbError
 from dnslb.net.kubernetes import reloading_connection
+from tests.credentials.damage import OLD, damaged, leaking_lines
 from tests.credentials.files import FILES, provider_client, receiver_client
 from tests.doubles.pki import Authority
 from tests.doubles.threaded_server import serve_in_thread
@@ -23,10 +23,7 @@ from tests.patience import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
-OLD = "q7Zk2Vx9Lm4Rt8Yw3Nb6Hc1Jd5Fg0PsA"
 NEW = "u3Xe8Kv1Qz6Tn0Wy5Mj9Gb2Ld7Hf4RcB"
-FRAGMENT_LENGTH = 10
-TYPOS = (*(bytes([byte]) for byte in b"\n\t\0\xff :;\"'[{}#*&%"), b"!!int ", b"\n  ")
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -97,43 +94,13 @@ def installation(tmp_path, monkeypatch):
         yield Installation(tmp_path, server)
 
 
-def damaged(content: bytes, rng: random.Random) -> bytes:
-    """Return the content after a mistake in an editor."""
-    lines = content.splitlines(keepends=True)
-    index = rng.randrange(len(lines))
-    line = lines[index]
-    column = rng.randrange(len(line))
-    word = rng.choice(re.findall(rb"[\w-]+", line) or [line])
-    mistakes = [
-        b"",
-        line * 2,
-        b"  " + line,
-        line.removeprefix(b"  "),
-        line[:column],
-        line[:column] + line[column + 1 :],
-        line[:column] + rng.choice(TYPOS) + line[column:],
-        line.replace(word, rng.choice(TYPOS) + word),
-        line.replace(word, OLD.encode()),
-        line + b"      " + OLD.encode() + b"\n",
-    ]
-    lines[index] = rng.choice(mistakes)
-    return b"".join(lines)
-
-
 @pytest.mark.parametrize("name", FILES)
 def test_error_never_quotes_a_damaged_file(name, installation, caplog, capfd):
-    """The status, metrics, journal and notifications get their text from these errors."""
     caplog.set_level(logging.DEBUG, "dnslb")
     file = FILES[name]
     installation.write(file, OLD)
     installation.load_config(file)
     content = installation.path.read_bytes()
-    secrets = (OLD, installation.values["key"].splitlines()[1])
-    fragments = {
-        secret[start : start + FRAGMENT_LENGTH].lower()
-        for secret in secrets
-        for start in range(len(secret) - FRAGMENT_LENGTH + 1)
-    }
     outputs = set()
     seed_count = 8 if name == "receiver" else 120  # Each URL needs an Apprise process.
     for seed in range(seed_count):
@@ -148,7 +115,7 @@ def test_error_never_quotes_a_damaged_file(name, installation, caplog, capfd):
         except DnslbError as error:
             output = "".join(traceback.format_exception(error))
         output += caplog.text + "".join(capfd.readouterr())
-        assert not any(fragment in output.lower() for fragment in fragments), (seed, output)
+        assert leaking_lines(output, installation.values["key"]) == [], seed
         outputs.add(output)
     assert len(outputs) > 1, "no damage was noticed"
     assert installation.server.secrets == []

@@ -256,7 +256,15 @@ def disable_rate_limit() -> None:
     rate_limit.CALLS_PER_S_WITH_DAEMON = 1000.0
 
 
+def send_warnings_early() -> None:
+    """Notify of a warning after a second instead of a minute."""
+    from dnslb.alerts import hold_down
+
+    hold_down._HOLD_DOWN_S_BY_SEVERITY["warning"] = hold_down.SAMPLE_S
+
+
 PRESETS: dict[str, Callable[[], None]] = {
+    "early-warnings": send_warnings_early,
     "steady": relax_leader_timeout,
     "unhurried": disable_rate_limit,
 }
