@@ -72,7 +72,7 @@ class NotifyConfig:
     def receivers(self) -> tuple[Receiver, ...]:
         """All receivers. Their names omit a webhook's path and a command's arguments."""
         if self.webhook is not None:
-            service = f"the webhook at {_host(self.webhook)}"
+            service = f"the webhook {_location(self.webhook)}"
             return (Receiver(0, service, url=self.webhook), *self.to)
         if self.command:
             return (Receiver(0, f"the command {self.command[0]}", self.command), *self.to)
@@ -85,7 +85,7 @@ class NotifyConfig:
 
     @property
     def heartbeat_description(self) -> str | None:
-        return None if self.heartbeat is None else f"the heartbeat at {_host(self.heartbeat)}"
+        return None if self.heartbeat is None else f"the heartbeat {_location(self.heartbeat)}"
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
@@ -224,6 +224,11 @@ def _check_signing_key(config: NotifyConfig, origin: FromFile, problems: Problem
             f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64; generate a key with "
             "`openssl rand -base64 32`",
         )
+
+
+def _location(url: Secret) -> str:
+    """Identify a URL by its file if it has one, because even the host may be secret."""
+    return f"at {_host(url)}" if url.file is None else f"from {url.file}"
 
 
 def _host(url: Secret) -> str:
