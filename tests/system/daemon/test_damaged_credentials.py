@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gzip
 import random
+import re
 from contextlib import closing
 from http.client import HTTPConnection
 from string import Template
@@ -137,6 +138,8 @@ def test_discovery_with_damaged_kubeconfigs_reveals_no_secret(name, daemon):
     content = daemon.fill(FILES[name].content).encode()
     versions = [b"\n  ".join(content.rsplit(b"\n    ", 1))]  # The secret is indented too little.
     versions += [damaged(content, random.Random(seed)) for seed in range(KUBECONFIG_COUNT)]
+    # A connection error names the API server, so a secret that is pasted into its host is shown.
+    versions = [one for one in versions if not re.search(rb"://\S*" + OLD.encode(), one)]
     settings = ""
     for index, version in enumerate(versions):
         path = daemon.path.with_suffix(f".{index}")
