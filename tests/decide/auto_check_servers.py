@@ -15,6 +15,7 @@ from tests.reasons import decode_reasons
 WWW = "www.example.org"
 REFUSED_MESSAGE = "connection refused"
 CLOSED_MESSAGE = "closed since the last page"
+REOPENED_MESSAGE = "reopened since the last page"
 ResponsesByHost = Mapping[str, tuple[str, str]]
 
 
@@ -33,6 +34,8 @@ def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     response = responses[monitor.protocol == "http" or monitor.port == 80]
     if response == CLOSED_MESSAGE:
         return REFUSED_MESSAGE if monitor.protocol == "tcp" else ""
+    if response == REOPENED_MESSAGE:
+        return "" if monitor.protocol == "tcp" else REFUSED_MESSAGE
     if not response.isdigit():
         return "" if monitor.protocol == "tcp" and response != REFUSED_MESSAGE else response
     if monitor.protocol == "tcp":

@@ -15,7 +15,13 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, STALE_RESULT, UNKNOWN, UP, Report
-from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report_responses
+from tests.decide.auto_check_servers import (
+    REFUSED_MESSAGE,
+    REOPENED_MESSAGE,
+    WWW,
+    auto_checked_balancer,
+    report_responses,
+)
 from tests.decide.controller_sim import ControllerSim, settings
 
 A, B, C, ANCHOR = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9"
@@ -222,3 +228,38 @@ def test_address_whose_role_is_not_checked_is_no_alternative() -> None:
     sim = ControllerSim(settings(lb), records=old.records, state=old.state, now=old.now).start()
     report_ports(sim, A)
     assert sim.dns(WWW) == (A,)
+
+
+def report_first_server(sim: ControllerSim, https: str, http: str, *, seconds: int) -> None:
+    """Report these responses of A, while the other servers work over both protocols."""
+    for _ in range(seconds):
+        report_responses(sim, dict.fromkeys((B, C), ("200", "200")) | {A: (https, http)})
+        sim.wait(1, keep_fresh=False)
+
+
+@pytest.mark.parametrize(
+    ("https", "http", "protocol"),
+    [
+        pytest.param("200", "200", "https", id="started"),
+        pytest.param(REOPENED_MESSAGE, "200", "https", id="started-but-not-rechecked"),
+        pytest.param(REFUSED_MESSAGE, REFUSED_MESSAGE, "https", id="stopped"),
+        pytest.param(REFUSED_MESSAGE, "200", "http", id="has-no-https"),
+    ],
+)
+def test_restart_between_detection_checks_does_not_weaken_the_check(
+    https: str, http: str, protocol: str
+) -> None:
+    sim = first_start()
+    report_first_server(sim, REFUSED_MESSAGE, "200", seconds=3)
+    report_first_server(sim, https, http, seconds=35)
+    assert sim.state.checkpoint.checks[WWW].way.protocol == protocol
+
+
+def test_wait_for_a_server_without_https_pages_nobody() -> None:
+    sim = first_start()
+    sim.publish(WWW, A, B, C)
+    sim = ControllerSim(sim.settings, records=sim.records).start()
+    for _ in range(40):
+        report_first_server(sim, REFUSED_MESSAGE, "200", seconds=1)
+        assert not alerts(sim)
+        assert sim.dns(WWW) == (A, B, C)
