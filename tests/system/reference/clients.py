@@ -33,20 +33,23 @@ class Clients:
         self._tls = ssl.create_default_context(cafile=site.ca_file)
 
     def request_all_names(self) -> list[Failure]:
-        """Let both clients request each name once, and return what failed."""
+        """Resolve each name, request a page from each address once, and return what failed."""
+        # A server treats all names alike, and a TLS handshake for each would starve dnslb.
+        error_by_address: dict[str, str | None] = {}
+        failures = []
         with self._site.netns.inside():
-            return [failure for name in self._site.names for failure in self._request_name(name)]
+            for name in self._site.names:
+                failures += self._request_name(name, error_by_address)
+        return failures
 
-    def _request_name(self, name: str) -> list[Failure]:
+    def _request_name(self, name: str, error_by_address: dict[str, str | None]) -> list[Failure]:
         try:
             addresses_by_type = {kind: _resolve(name, kind) for kind in ("A", "AAAA")}
         except dns.exception.DNSException as error:
             return [Failure(client, name, str(error)) for client in RECORD_TYPES_BY_CLIENT]
-        error_by_address = {
-            address: self._request_page(name, address)
-            for addresses in addresses_by_type.values()
-            for address in addresses
-        }
+        for address in addresses_by_type["A"] + addresses_by_type["AAAA"]:
+            if address not in error_by_address:
+                error_by_address[address] = self._request_page(name, address)
         failures = []
         for client, record_types in RECORD_TYPES_BY_CLIENT.items():
             addresses = [address for kind in record_types for address in addresses_by_type[kind]]
