@@ -34,6 +34,7 @@ from dnslb.verify.public_view import PublicView, Referral
 from dnslb.verify.withdrawal_ages import WithdrawalAges
 
 TICK_S = 60.0
+WITHDRAWAL_POLL_S = 5.0
 INTERVAL_S = 3600.0
 RETRY_S = 300.0
 """How soon an inconclusive check is repeated."""
@@ -106,12 +107,13 @@ class DelegationChecker:
 
     async def run(self) -> None:
         """Check every zone periodically, and after each withdrawal, until cancelled."""
-        await trio.sleep(TICK_S)
+        end_mono = self._clock.now().mono + TICK_S
         while True:
+            withdrawn_zones = await self._wait_for_withdrawals(end_mono)
             start_mono = self._clock.now().mono
             end_mono = start_mono + TICK_S
             self._update_zones()
-            for name in self._withdrawals.update(start_mono) & self._zones.keys():
+            for name in withdrawn_zones & self._zones.keys():
                 self._zones[name].due_mono = -inf
             # A round ends with its tick, so that a withdrawal does not wait for hundreds of zones.
             for zone in sorted(self._zones.values(), key=lambda zone: zone.due_mono):
@@ -119,7 +121,15 @@ class DelegationChecker:
                     break
                 zone.due_mono = start_mono + await self._check_and_get_interval_s(zone)
                 await trio.sleep(PAUSE_BETWEEN_ZONES_S)
-            await trio.sleep(max(0.0, end_mono - self._clock.now().mono))
+
+    async def _wait_for_withdrawals(self, until_mono: float) -> set[str]:
+        """Return the zones in which a withdrawal has become complete, by ``until_mono``."""
+        with trio.move_on_after(max(0.0, until_mono - self._clock.now().mono)):
+            while True:
+                if zones := self._withdrawals.update(self._clock.now().mono):
+                    return zones
+                await trio.sleep(WITHDRAWAL_POLL_S)
+        return set()
 
     def _update_zones(self) -> None:
         """Refresh the zones and their records, and clear the alerts of zones that are gone."""

@@ -118,9 +118,9 @@ async def test_check_waits_for_the_verify_timeout_and_the_ttl(
 ):
     internet.records.ttl = ttl
     internet.records.withdrawn_by_name[NAME] = {FAILED}
-    await trio.sleep(TICK_S + wait_s - 1)
+    await trio.sleep(wait_s - 1)
     assert not internet.queried_names
-    await trio.sleep(2)
+    await trio.sleep(12)
     assert internet.messages
 
 
