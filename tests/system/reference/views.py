@@ -54,7 +54,9 @@ class Views:
             assert not disagreements, "\n".join(disagreements)
             time.sleep(1)
         if kind is not None:
-            assert (kind, severity) in dict(self._read_status(self._site.members[0]))["alerts"]
+            for member in self._site.members:
+                alerts = self._site.status(member)["attention"]
+                assert (kind, severity) in _kinds_and_severities(alerts), member.name
 
     def _find_disagreements(self, expected: list[Answer]) -> list[str]:
         answers_by_view = {
@@ -89,7 +91,9 @@ class Views:
         status = self._site.status(member)
         assert status is not None, f"{member.name} does not respond"
         yield "unhealthy names", {lb["name"]: lb["state"] for lb in status["troubled"]}
-        yield "alerts", _kinds_and_severities(status["attention"])
+        yield f"alerts of {member.name}", _kinds_and_severities(status["attention"])
+        # The leader does not relay the consequences of another alert.
+        yield "causes", _kinds_and_severities([a for a in status["attention"] if not a["part_of"]])
         # The printed page hides the consequences of other alerts.
         lines = self._site.ctl("status", member=member).splitlines()
         labels = {word.lower() for line in lines for word in line.split()[:2] if word.isupper()}
@@ -115,7 +119,7 @@ class Views:
                 address, _, text = record["msg"].partition(": ")
                 is_down_by_address[address] = text.startswith(("down", "health check failed"))
         firing = [alert for alert in alert_by_key.values() if alert["state"] == "firing"]
-        yield "alerts", _kinds_and_severities(firing)
+        yield f"alerts of {member.name}", _kinds_and_severities(firing)
         yield "addresses down", {a for a, is_down in is_down_by_address.items() if is_down}
 
     def _read_logged_incidents(self) -> Iterator[Answer]:
