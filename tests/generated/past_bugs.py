@@ -1023,6 +1023,18 @@ REGRESSION_SCENARIOS = {
         (START_STEP, Step("override", 2, WWW, "drain", 30), fail(4, 20)),
         ipv6=(1, 3),
     ),
+    "changed checks hide a failed address that another tool put back": Scenario(
+        9420054,
+        www_names(1, 2),
+        (
+            START_STEP,
+            Step("disturb", 1, WWW, "port", wait=5.5, period=9.1),
+            fail(1),
+            Step("edit", 1, WWW, "restore"),
+        ),
+        provider="exec",
+        verifies=False,
+    ),
     "a page stays open while a warning remains": Scenario(
         1,
         www_names(1, 2),
