@@ -92,8 +92,10 @@ class Views:
         assert status is not None, f"{member.name} does not respond"
         yield "unhealthy names", {lb["name"]: lb["state"] for lb in status["troubled"]}
         yield f"alerts of {member.name}", _kinds_and_severities(status["attention"])
-        # The leader does not relay the consequences of another alert.
-        yield "causes", _kinds_and_severities([a for a in status["attention"] if not a["part_of"]])
+        if len(self._site.members) > 1:
+            # The leader does not relay the consequences of another alert.
+            causes = [alert for alert in status["attention"] if not alert["part_of"]]
+            yield "causes", _kinds_and_severities(causes)
         # The printed page hides the consequences of other alerts.
         lines = self._site.ctl("status", member=member).splitlines()
         labels = {word.lower() for line in lines for word in line.split()[:2] if word.isupper()}
