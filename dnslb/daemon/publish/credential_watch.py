@@ -19,6 +19,8 @@ from dnslb.net.system.replaced_files import FileSignature, ReplacementWarning, f
 from dnslb.ports import Observable
 
 POLL_INTERVAL_S = 2.0
+IDLE_WAIT_S = 15.0
+"""The additional time between two polls while no provider reports an error."""
 
 
 class CredentialWatch:
@@ -43,12 +45,14 @@ class CredentialWatch:
         await self._poll()
         retried_signatures = self._signatures
         while True:
+            with trio.move_on_after(IDLE_WAIT_S):
+                while not _has_provider_error(self._status.value):
+                    await self._status.wait_changed(self._status.revision)
             await trio.sleep(POLL_INTERVAL_S)
             await self._poll()
             if self._signatures == retried_signatures:
                 continue
-            alerts = self._status.value.attention
-            if any(alert.facts and alert.facts.provider_error for alert in alerts):
+            if _has_provider_error(self._status.value):
                 retried_signatures = self._signatures
                 self._end_backoff()
 
@@ -67,3 +71,7 @@ class CredentialWatch:
                 except (ConfigError, InvalidValue) as error:
                     ReplacementWarning().report(str(error))
         self._signatures = signatures
+
+
+def _has_provider_error(status: Status) -> bool:
+    return any(alert.facts and alert.facts.provider_error for alert in status.attention)

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.config.load import load_config
-from dnslb.daemon.publish.credential_watch import POLL_INTERVAL_S, CredentialWatch
+from dnslb.daemon.publish.credential_watch import IDLE_WAIT_S, POLL_INTERVAL_S, CredentialWatch
 from dnslb.model.views.status import AlertFacts, StatusAlert
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
@@ -63,7 +63,7 @@ async def test_each_change_ends_the_backoff_once_while_the_provider_fails(
         assert await count_calls() == 0
         assert caplog.messages == []
         path.write_text("")
-        await count_calls()
+        await trio.sleep(IDLE_WAIT_S + POLL_INTERVAL_S)
         (warning,) = caplog.messages
         assert warning.startswith("keeping the previous credentials: ")
         assert str(path) in warning
