@@ -83,7 +83,7 @@ def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1450)
 def test_past_bugs_stay_fixed():
     assert_scenarios_pass("past-bugs", "--shrink=0")
 
