@@ -66,14 +66,14 @@ class ConcurrencyLimiter:
 
         Queued probes go first. Otherwise, checks that hang could use up the limit forever.
         """
-        queue = self._tls_queue if probe.check_type.is_costly else self._plain_queue
+        queue = self._tls_queue if probe.may_use_tls else self._plain_queue
         return not queue.probes and self._has_capacity(queue)
 
     def enqueue(self, probe: Probe, *, is_urgent: bool) -> None:
         """Queue a probe; an urgent TLS check goes to the front."""
-        queue = self._tls_queue if probe.check_type.is_costly else self._plain_queue
+        queue = self._tls_queue if probe.may_use_tls else self._plain_queue
         queue.append(probe, probe.due_at)
-        if is_urgent and probe.check_type.is_costly:
+        if is_urgent and probe.may_use_tls:
             queue.move_to_front(probe)
 
     def dequeue(self, *, prefers_tls: bool) -> Iterator[Probe]:
