@@ -189,6 +189,22 @@ def test_guard_still_holds_the_withdrawal() -> None:
     assert alerts(sim)
 
 
+def test_failover_in_progress_needs_no_attention() -> None:
+    sim = restarted()
+    sim.holds_writes = True
+    report_ports(sim, seconds=20)
+    report_ports(sim, C, seconds=2)
+    assert sim.dns(WWW) == (A, B, C)
+    assert not alerts(sim, "warning")
+
+
+def test_failure_without_an_alternative_warns_at_once() -> None:
+    sim = restarted({A: 0, B: 1}, never_passed=(B,))
+    report_ports(sim, seconds=20)
+    report_ports(sim, A, seconds=2)
+    assert "unknown" in alerts(sim, "warning")
+
+
 def test_stuck_write_pages_in_time() -> None:
     sim = restarted()
     sim.holds_writes = True
