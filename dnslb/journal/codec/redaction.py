@@ -33,7 +33,9 @@ def redact_monitors(monitors: MonitorList) -> MonitorList:
 
 
 def _may_have_secrets(monitor: Monitor) -> bool:
-    return monitor.http is not None or monitor.password is not None
+    if monitor.password is not None:
+        return True
+    return monitor.http is not None and (bool(monitor.http.headers) or monitor.http.ca is not None)
 
 
 def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
@@ -61,7 +63,7 @@ def _monitor(monitor: Monitor) -> Monitor:
         source = monitor.password.source
         return replace(monitor, user=source, password=monitor.role and SourcedValue(source, ""))
     http = monitor.http
-    if http is None or (not http.headers and http.ca is None):
+    if http is None or not _may_have_secrets(monitor):
         return monitor
     headers = tuple((name, SourcedValue(value.source, "")) for name, value in http.headers)
     ca = None if http.ca is None else SourcedValue(http.ca.source, "")

@@ -122,3 +122,6 @@ class HttpOptions:
         """The regular expression to search for in the response body; None if none is configured."""
         is_regex = self.body.startswith(REGEX_PREFIX)
         return self.body.removeprefix(REGEX_PREFIX) if is_regex else None
+
+
+DEFAULT_HTTP_OPTIONS = HttpOptions()

@@ -12,7 +12,12 @@ from typing import Literal, get_args
 from dnslb.errors import InvalidValue, require_between
 from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.exec_check import EXEC, command_argv, split_exec_url
-from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
+from dnslb.model.checks.http_options import (
+    DEFAULT_HTTP_OPTIONS,
+    ClientCertificate,
+    HttpOptions,
+    SourcedValue,
+)
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
 from dnslb.model.cname import CnameCheck, is_cname_target, to_target
 from dnslb.model.fingerprint import digest_of, fingerprint_fields
@@ -149,7 +154,7 @@ class Monitor:
         if self.http is not None:
             if self.protocol not in (*HTTP_PROTOCOLS, "tls"):
                 raise InvalidValue(f"{self.protocol} checks do not support HTTP options")
-            if self.http == HttpOptions():
+            if self.http == DEFAULT_HTTP_OPTIONS:
                 object.__setattr__(self, "http", None)
         if self.dead_codes and self.protocol != EXEC:
             raise InvalidValue(f"{self.protocol} checks do not support exit codes")
