@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-DEFAULT_SELECTION = "smoke or not (slow or long or soak)"
+DEFAULT_SELECTION = "(smoke or not slow) and not (long or soak)"
 """The ``-m`` option in pyproject.toml."""
 WHOLE_SELECTION = "not long and not soak"
 EXCLUDED_MODULE_RE = re.compile(r"^pytestmark = \[?pytest\.mark\.(slow|long|soak)\b", re.MULTILINE)

@@ -9,6 +9,8 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScheduling
 from xdist.workermanage import WorkerController
 
+from tests.default_run import DEFAULT_SELECTION
+
 IO_BOUND_PATHS = (
     "tests/system/",
     "tests/deploy/",
@@ -42,7 +44,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     if all("::" in argument for argument in config.args):
         return 0
     # Each worker collects all tests, which the few waiting tests of the default run do not repay.
-    is_default_run = config.option.markexpr.startswith("smoke or ")
+    is_default_run = config.option.markexpr == DEFAULT_SELECTION
     has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
     return len(os.sched_getaffinity(0)) + (2 if is_default_run and not has_paths else 6)
 
