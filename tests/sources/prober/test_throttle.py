@@ -38,7 +38,7 @@ class StarvedSchedule(ScheduleSim):
         )
         self.run_until(2)
         for _ in range(20):
-            self.schedule.throttle.record_cpu_wait(0.25, self.now)
+            self.schedule.record_cpu_wait(0.25, self.now)
         self.starve(2.5)
 
     def starve(self, duration_s: float) -> list[Monitor]:
@@ -46,7 +46,7 @@ class StarvedSchedule(ScheduleSim):
         began_at = self.now
         for _ in range(round(duration_s * 10)):
             self.run_until(self.now + 0.1)
-            self.schedule.throttle.record_cpu_wait(0.1, self.now)
+            self.schedule.record_cpu_wait(0.1, self.now)
         return self.started_since(began_at)
 
     def started_since(self, since_at: float) -> list[Monitor]:

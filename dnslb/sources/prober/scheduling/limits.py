@@ -83,6 +83,13 @@ class ConcurrencyLimiter:
                 if (probe := queue.pop()).state == "queued":
                     yield probe
 
+    def take_all(self) -> list[Probe]:
+        """Empty the queues, and return their probes."""
+        probes = [*self._plain_queue.probes, *self._tls_queue.probes]
+        self._plain_queue = FairQueue()
+        self._tls_queue = FairQueue()
+        return [probe for probe in probes if probe.state == "queued"]
+
     def _has_capacity(self, queue: FairQueue) -> bool:
         has_cpu = queue is self._plain_queue or self.handshake_count + self.backlog < HANDSHAKES_MAX
         return has_cpu and self.in_flight_count < self.in_flight_max
