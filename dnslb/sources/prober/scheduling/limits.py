@@ -83,12 +83,12 @@ class ConcurrencyLimiter:
                 if (probe := queue.pop()).state == "queued":
                     yield probe
 
-    def take_all(self) -> list[Probe]:
-        """Empty the queues, and return their probes."""
-        probes = [*self._plain_queue.probes, *self._tls_queue.probes]
-        self._plain_queue = FairQueue()
-        self._tls_queue = FairQueue()
-        return [probe for probe in probes if probe.state == "queued"]
+    def take_infrequent(self) -> list[Probe]:
+        """Remove and return the queued probes of infrequent page checks."""
+        probes = [p for p in self._tls_queue.probes if p.is_infrequent and p.state == "queued"]
+        for probe in probes:
+            self._tls_queue.remove(probe)
+        return probes
 
     def _has_capacity(self, queue: FairQueue) -> bool:
         has_cpu = queue is self._plain_queue or self.handshake_count + self.backlog < HANDSHAKES_MAX
