@@ -82,10 +82,17 @@ def wait_for_primary(
     - to a new name, which has a ``first_publication``, while no configured address is in DNS;
     - to any other name just after startup, while all that DNS has is unhealthy. A drained or
       forced-down address therefore leaves at once.
+
+    A primary whose IPv6 addresses are published first also stays while its new IPv4 address waits
+    for `up-after`.
     """
     primaries = [address for address, priority in pending.items() if priority < lb.healthy_priority]
     if selection.mirrors_dns or not primaries:
         return selection
+    unchanged = DesiredAddresses(lb.dns_addrs or (), "unknown")
+    unchanged = unchanged.because(Why.AWAITING_PRIMARY, primaries)
+    if _is_skipped_for_a_moment(lb, primaries):
+        return unchanged
     if first_publication is not None and not any(c.is_in_dns for c in lb.candidates):
         until_mono = first_publication.wait_deadline_mono(context.now.mono)
     elif {c.address for c in lb.candidates if c.state == "unhealthy"} >= set(lb.dns_addrs or ()):
@@ -95,7 +102,15 @@ def wait_for_primary(
     if context.now.mono >= until_mono:
         return selection
     context.schedule_evaluation(until_mono)
-    return DesiredAddresses(lb.dns_addrs or (), "unknown").because(Why.AWAITING_PRIMARY, primaries)
+    return unchanged
+
+
+def _is_skipped_for_a_moment(lb: SelectionInput, pending_addresses: Collection[str]) -> bool:
+    """Return whether DNS has only healthy, skipped addresses, and an IPv4 one is about to join."""
+    healthy = {c.address for c in lb.candidates if c.state == "healthy"}
+    if not lb.dns_addrs or not healthy.intersection(lb.skipped_ips()).issuperset(lb.dns_addrs):
+        return False
+    return any(c.is_ipv4 and c.up_after_s and c.address in pending_addresses for c in lb.candidates)
 
 
 def _desired_with_healthy(lb: SelectionInput, addresses: Collection[str]) -> DesiredAddresses:

@@ -190,3 +190,27 @@ def test_watchdog_applies_min_published_to_the_standby(min_published: float) -> 
     sim.vote_all({PRIMARY_V4: "down"})
     sim.wait(40)
     assert "failover-blocked" in sim.alert_kinds()
+
+
+@pytest.mark.parametrize(
+    ("failed_address", "expected"),
+    [(None, {PRIMARY_V6}), (PRIMARY_V4, set(STANDBY)), (PRIMARY_V6, set(STANDBY))],
+)
+def test_new_name_stays_with_a_primary_whose_ipv4_address_passes_last(
+    failed_address: str | None, expected: set[str]
+) -> None:
+    (lb,) = settings_of(PRIMARY, STANDBY).loadbalancers
+    sim = ControllerSim(settings(replace(lb, policy=replace(lb.policy, up_after_s=5)))).start()
+    sim.vote_all("unknown")
+    sim.wait(11)  # Just after startup, even a failed address waits for a primary.
+    for addresses in ([PRIMARY_V6], STANDBY, [PRIMARY_V4]):
+        sim.vote_all(dict.fromkeys(addresses, "up"))
+        sim.wait(2)
+    sim.wait(1.5)
+    if failed_address is not None:
+        sim.vote_all({failed_address: "down"})
+    sim.wait(0.1)
+    assert set(published(sim)) == expected
+    sim.vote_all("up")
+    sim.wait(30)
+    assert published(sim) == PRIMARY
