@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import base64
 import importlib.util
+import re
 import shlex
 import sys
 from pathlib import Path
@@ -226,7 +227,8 @@ class TestLexicon(ProviderSuite, FenceSuite):
     def provider_harness(
         self, lexicon_harness: PowerDnsHarness, request: pytest.FixtureRequest
     ) -> PowerDnsHarness:
-        if reason := LEXICON_LIMITATIONS.get(request.node.name):
+        name_without_version = re.sub(r"\[\d+\.\d+-?", "[", request.node.name).removesuffix("[]")
+        if reason := LEXICON_LIMITATIONS.get(name_without_version):
             expected_error = pytest.RaisesGroup(AssertionError)
             request.applymarker(pytest.mark.xfail(reason=reason, raises=expected_error))
         return lexicon_harness
