@@ -107,7 +107,7 @@ FINDING_SEEDS = {
     "a leader that regains its lease waits for a previous leader": (673, "missing"),
     "a full disk blocks the first failover": (98, "No space left"),
     "a full disk blocks the first failover of a Raft cluster": (1885, "disk is full"),
-    "the holder of a Lease does not report a name that its old file lacks": (2137, "silent"),
+    "the holder of a Lease does not report a name that its old file lacks": (335, "silent"),
 }
 """A seed that finds each mutation, and its violation. A change of the generator may need others."""
 
