@@ -485,7 +485,7 @@ class AlertOracle:
         """
         truth = self._truth
         name = copy.name
-        if copy not in truth.released_copies_by_key.values() or name not in truth.copied_names:
+        if copy.balancer.is_declared or name not in truth.copied_names:
             return False
         detection_s = 3 * (name.interval or 1) + SLACK_S + self._oracle.extra_tolerance_s
         failed_values = {
