@@ -1035,6 +1035,12 @@ REGRESSION_SCENARIOS = {
         provider="exec",
         verifies=False,
     ),
+    "the reload test after each restart renews verify-timeout": Scenario(
+        1,
+        www_names(1, 2),
+        (START_STEP, Step("disturb", 2, WWW, "kill", 2.7, period=21.3), DENY_STEP, fail(2)),
+        provider="file",
+    ),
     "a page stays open while a warning remains": Scenario(
         1,
         www_names(1, 2),

@@ -51,7 +51,7 @@ class FailureRecorder:
                 has_timers
                 or report.published_failures
                 or self._stored().tables_in_use
-                or self._propagation.lagging_withdrawals()
+                or self._propagation.lagging_withdrawals(now)
             )
             self.due_mono = self._not_before_mono if has_work else math.inf
         if now.mono < max(self.due_mono, self._not_before_mono):

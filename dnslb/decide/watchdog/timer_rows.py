@@ -78,7 +78,7 @@ class TimerRows:
         )
         lagging_rows = self._timer_rows(
             stored.lagging_rrsets,
-            self._propagation.lagging_withdrawals(),
+            self._propagation.lagging_withdrawals(self._now),
             self._propagation.is_unverified,
             STORE_INTERVAL_S,
         )
