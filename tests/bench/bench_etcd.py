@@ -101,6 +101,7 @@ async def measure_decisions(
         await instance.ready.wait()
         for agent in AGENTS:
             await make_put(agent, make_report(True))()
+        await instance.status.wait_value(lambda status: NAME in status.loadbalancers)
         await instance.status.wait_value(first_endpoint_is("living"))
         is_up = True
         for _ in range(FLIP_COUNT if endpoint_count < 1000 else FLIP_COUNT // 10):
