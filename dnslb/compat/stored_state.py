@@ -182,9 +182,9 @@ def encode_auto_checks(
 
 @clearable_cache(256)  # Each commit encodes all checks, and the names of a server have equal ones.
 def _to_targets(stored_check: StoredAutoCheck) -> tuple[Target, ...]:
-    check = stored_check.way
+    check = stored_check.check
     header = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
-    return (header, *map(Target, stored_check.lived))
+    return (header, *map(Target, stored_check.passed_addresses))
 
 
 def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredAutoCheck | None]:

@@ -17,10 +17,10 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
         fingerprints = group_pairs((e.address, e.fingerprint()) for e in lb.endpoints)
-        for server in lb.visits.servers:
+        for server in lb.auto_checks.servers:
             fingerprints[server.address].append(server.fingerprint())
-            if lb.visits.options_path:
-                fingerprints[server.address].append(lb.visits.options_path)
+            if lb.auto_checks.options_path:
+                fingerprints[server.address].append(lb.auto_checks.options_path)
         for source in lb.sources:
             fingerprints.setdefault(source.place, []).append(source.fingerprint())
         digests[lb.name] = {address: _digest(entries) for address, entries in fingerprints.items()}

@@ -14,7 +14,7 @@ ADDRESSES_SHOWN_MAX = 3
 
 def describe_page_interval(lbs: tuple[LoadBalancer, ...]) -> str:
     """Return a note on the longest interval of a page check if that exceeds a minute, or ""."""
-    checks = [check for lb in with_auto_checks(lbs, {}, {}) for check in lb.visits.checks]
+    checks = [check for lb in with_auto_checks(lbs, {}, {}) for check in lb.auto_checks.checks]
     interval_s = max((check.monitor.interval_s for check in checks), default=0.0)
     if interval_s <= UNMENTIONED_INTERVAL_S_MAX:
         return ""

@@ -333,7 +333,7 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
     lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
     if lb is None and table_of(name, config.name_tables):
         return True  # Its endpoints are not part of the configuration.
-    bare_addresses = set() if lb is None else {server.address for server in lb.visits.servers}
+    bare_addresses = set() if lb is None else {server.address for server in lb.auto_checks.servers}
 
     def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
         """Return a key for comparing an endpoint in the configuration with one in the daemon.

@@ -314,7 +314,7 @@ class OptionReader:
                 ", because none of this load balancer's checks uses a TCP connection",
             ),
             AutoCheckKeys: (
-                lb.visits.servers,
+                lb.auto_checks.servers,
                 (
                     ' without an auto-detected check (an endpoint such as "192.0.2.1"); for any '
                     "other check, put the path in its URL"

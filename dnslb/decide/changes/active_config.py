@@ -53,8 +53,8 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     endpoints = _configured_endpoints(lb)
     for endpoint in endpoints:
         ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
-    option_paths = (lb.visits.options_path,) if lb.visits.options_path else ()
-    for server in lb.visits.servers:
+    option_paths = (lb.auto_checks.options_path,) if lb.auto_checks.options_path else ()
+    for server in lb.auto_checks.servers:
         ids_by_addr[server.address] += option_paths
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
     digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
@@ -80,9 +80,9 @@ def _deletion_digests(settings: Settings) -> dict[str, bytes]:
 def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     """Return the endpoints as configured, without discovered ones or auto-detected checks."""
     endpoints = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
-    if not lb.visits.servers:
+    if not lb.auto_checks.servers:
         return endpoints
-    return (*(ep for ep in endpoints if ep not in lb.visits.checks), *lb.visits.servers)
+    return (*(ep for ep in endpoints if ep not in lb.auto_checks.checks), *lb.auto_checks.servers)
 
 
 class _DigestComparison:

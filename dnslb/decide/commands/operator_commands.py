@@ -113,7 +113,7 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
     subject = require_one_argument(command, "the name of one load balancer")
     name = parse_qualified_name(subject)
     lbs = resolve_load_balancers(subject, context)
-    if not (auto_lbs := [lb for lb in lbs if context.balancers[lb].lb.visits.servers]):
+    if not (auto_lbs := [lb for lb in lbs if context.balancers[lb].lb.auto_checks.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"

@@ -95,7 +95,8 @@ class PendingPages:
         return frozenset(
             candidate.address
             for entry, candidate in zip(health.addresses, candidates, strict=True)
-            if candidate.state == "unknown" and candidate.address not in health.lb.visits.unseen
+            if candidate.state == "unknown"
+            and candidate.address not in health.lb.auto_checks.never_passed
             # Stored failures expire, but only a standby is out of DNS without having failed.
             if candidate.is_in_dns or candidate.priority > published_priority
             if self._passes_other_checks(entry, health, context.votes)
@@ -127,7 +128,7 @@ def _pending_positions(health: BalancerHealth, votes: VoteTally) -> Collection[i
 
 def _is_detecting(health: BalancerHealth) -> bool:
     """Return whether the name has no detected check yet, which would include a port check."""
-    return all(check.monitor.protocol != "tcp" for check in health.lb.visits.checks)
+    return all(check.monitor.protocol != "tcp" for check in health.lb.auto_checks.checks)
 
 
 def _has_remembered_failure(entry: MonitoredAddress, name: str, context: EvaluationContext) -> bool:

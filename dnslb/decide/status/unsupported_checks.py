@@ -34,7 +34,7 @@ def describe_unsupported_checks(lb: LoadBalancer, indexes: Sequence[int], votes:
         return ""
     endpoint = lb.endpoints[positions[0]]
     check_text = f"the check {endpoint.monitor.url}"
-    if endpoint in lb.visits.checks:
+    if endpoint in lb.auto_checks.checks:
         check_text = f"the auto-detected check of {endpoint.address}"
     if other_count := len({lb.endpoints[position].address for position in positions}) - 1:
         check_text += f", nor a check of {plural(other_count, 'other address', 'other addresses')}"

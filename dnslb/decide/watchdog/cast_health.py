@@ -54,7 +54,7 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
         if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
             continue
         if priority is None:
-            is_unknown = address in lb.visits.unseen
+            is_unknown = address in lb.auto_checks.never_passed
         else:
             is_unknown = UNKNOWN in by_priority[priority]
         if is_unknown:

@@ -41,11 +41,11 @@ def _may_have_secrets(monitor: Monitor) -> bool:
 def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
     sources = tuple(replace(source, patterns=_redact_all(source.patterns)) for source in lb.sources)
     auto_checks = AutoCheckSet(
-        _redact_all(lb.visits.servers),
-        _redact_all(lb.visits.checks),
-        _redact_all(lb.visits.asked),
-        lb.visits.unseen,
-        lb.visits.options_path,
+        _redact_all(lb.auto_checks.servers),
+        _redact_all(lb.auto_checks.checks),
+        _redact_all(lb.auto_checks.detection_only),
+        lb.auto_checks.never_passed,
+        lb.auto_checks.options_path,
     )
     endpoints = _redact_all(lb.endpoints)
     discovered = _redact_all(lb.found)

@@ -33,7 +33,7 @@ class _NamesByAddress:
             name = plain_name(lb.name)
             for address in lb.addresses:
                 all_names[address].append(name)
-            for server in lb.visits.servers:
+            for server in lb.auto_checks.servers:
                 bare_addresses.add(server.address)
         # Track only the addresses that several names share or that use auto-detected checks. Any
         # other address has one name, which its explicit check already knows.
@@ -109,14 +109,14 @@ class MonitorList:
         endpoint_slots = iter(slots)
         for lb in loadbalancers:
             name = plain_name(lb.name)
-            for candidate in lb.visits.asked:
+            for candidate in lb.auto_checks.detection_only:
                 index_for(candidate.monitor)
             for e in lb.removed:
                 _add_own_names(names[index_for(e.monitor)], name, e)
             for e, index in zip(lb.endpoints, endpoint_slots, strict=False):
                 if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
                     name_index.add_neighbours(names[index], name, e.address)
-            for e in (*lb.visits.checks, *lb.visits.asked, *lb.removed):
+            for e in (*lb.auto_checks.checks, *lb.auto_checks.detection_only, *lb.removed):
                 if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
                     name_index.add_neighbours(names[index_for(e.monitor)], name, e.address)
         for anchor in anchors:

@@ -265,10 +265,10 @@ class RecordDiscovered:
 class RecordAutoChecks:
     """A state change that sets the auto-detected checks of names; None removes a name's entry."""
 
-    ways: Mapping[str, StoredAutoCheck | None]
+    checks_by_lb: Mapping[str, StoredAutoCheck | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        checks_by_lb = {**checkpoint.checks, **self.ways}
+        checks_by_lb = {**checkpoint.checks, **self.checks_by_lb}
         return replace(checkpoint, checks={n: c for n, c in checks_by_lb.items() if c is not None})
 
 

@@ -86,7 +86,7 @@ def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Con
     )
     config = loader.load(toml)
     (lb,) = config.loadbalancers
-    (server,) = lb.visits.servers
+    (server,) = lb.auto_checks.servers
     assert (server.priority, server.site) == (2, "fra")
     assert (server.monitor.interval_s, server.monitor.expect) == (5.0, (200, 204))
     assert lb.addresses == ("192.0.2.1", "192.0.2.2")

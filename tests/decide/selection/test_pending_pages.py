@@ -268,7 +268,7 @@ def test_restart_between_detection_checks_does_not_weaken_the_check(
     sim = first_start()
     report_first_server(sim, REFUSED_MESSAGE, "200", seconds=3)
     report_first_server(sim, https, http, seconds=35)
-    assert sim.state.checkpoint.checks[WWW].way.protocol == protocol
+    assert sim.state.checkpoint.checks[WWW].check.protocol == protocol
 
 
 def test_wait_for_a_server_without_https_pages_nobody() -> None:

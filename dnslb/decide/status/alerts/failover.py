@@ -119,7 +119,9 @@ class FailoverAlertBuilder:
         provider = settings.provider_of(name)
         if finding.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
-        never_passed_ips = settings.by_name[name].visits.unseen.intersection(finding.addresses)
+        never_passed_ips = settings.by_name[name].auto_checks.never_passed.intersection(
+            finding.addresses
+        )
         if never_passed_ips and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
