@@ -30,6 +30,7 @@ COMMIT_BY_RELEASE = {
     "0.5.0": "db8180b9c8cf1c341ccd6694816f7148f482ba88",
     "0.6.0": "17319d4848bfdb52efd90b31c3ab67659922b1f2",
     "0.7.0": "e06fd5052508a2f38b1055082d648c31f25893d4",
+    "0.8.0": "f01a70095a3e64270622291b3c636df00d19c344",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
