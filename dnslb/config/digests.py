@@ -11,8 +11,8 @@ from dnslb.model.grouping import group_pairs
 def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     """Return a digest of each item that `Config.digest` covers, grouped by subject.
 
-    A subject is a load balancer, a ``[discover]`` table, "agents", "anchors" or "guard". The items
-    of a load balancer are its addresses, its discovery sources and "options".
+    A subject is a load balancer, a ``[discover]`` table, a named server, "agents", "anchors" or
+    "guard". The items of a load balancer are its addresses, its discovery sources and "options".
     """
     digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
@@ -27,6 +27,8 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
         digests[lb.name]["options"] = _digest(lb.policy)
     for table in config.name_tables:
         digests[format_key_path(("discover", table.domain))] = {"options": _digest(table)}
+    for address, server_name in config.server_by_address.items():
+        digests.setdefault(f"the server {server_name}", {})[address] = ""
     digests["agents"] = dict.fromkeys(config.agents, "")
     digests["anchors"] = {anchor.url: _digest(anchor) for anchor in config.anchors}
     digests["guard"] = {"options": _digest(config.guard)}

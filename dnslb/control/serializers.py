@@ -279,6 +279,8 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
         message["asks"] = view.asks
     if view.omission_reason:
         message["omission"] = view.omission_reason
+    if view.server_name:
+        message["server_name"] = view.server_name
     return message
 
 

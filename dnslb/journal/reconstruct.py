@@ -210,6 +210,7 @@ class ReconstructedState:
             dry_run=settings.dry_run,
             counters={},
             name_tables=settings.name_tables,
+            server_by_address=settings.server_by_address,
         )
         return status, now
 
@@ -243,6 +244,7 @@ class ReconstructedState:
                     flap_count=ep_line.flaps,
                     reason=ep_line.reason,
                     monitors=(endpoint.monitor,),
+                    server_name=lb.server_by_address.get(endpoint.address, ""),
                 )
                 for endpoint in lb.endpoints
                 if (ep_line := lines_by_endpoint.get(endpoint.id)) is not None

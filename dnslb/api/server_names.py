@@ -1,0 +1,42 @@
+"""Groups addresses into servers and words them, for every view of the daemon and dnslbctl.
+
+A server is a machine that ``[servers]`` names. Any other address or CNAME target is a server of its
+own, because dnslb never guesses which addresses share a machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+
+def group_by_server(
+    addresses: Iterable[str], server_by_address: Mapping[str, str]
+) -> dict[str, list[str]]:
+    """Return the distinct ``addresses`` of each server, IPv4 first.
+
+    The servers keep the order of their first addresses. Each key is what a command takes: the
+    server's name, or the address if it has none.
+    """
+    groups: dict[str, list[str]] = {}
+    for address in dict.fromkeys(addresses):
+        groups.setdefault(server_by_address.get(address) or address, []).append(address)
+    for group in groups.values():
+        group.sort(key=lambda address: ":" in address)
+    return groups
+
+
+def server_labels(
+    addresses: Iterable[str], server_by_address: Mapping[str, str], *, with_addresses: bool = True
+) -> list[str]:
+    """Return one label for each server, such as `web1 (192.0.2.1, 2001:db8::1)` or `192.0.2.9`.
+
+    Keep ``with_addresses`` in events, because ``dnslbctl events`` searches their text for
+    addresses.
+    """
+    labels = []
+    for server, group in group_by_server(addresses, server_by_address).items():
+        if with_addresses and server not in group:
+            labels.append(f"{server} ({', '.join(group)})")
+        else:
+            labels.append(server.removesuffix("."))
+    return labels
