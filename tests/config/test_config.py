@@ -522,6 +522,16 @@ class TestFile:
         (problem,) = loader.problems(toml)
         assert problem.startswith(message)
 
+    @pytest.mark.parametrize(
+        ("header", "advice"),
+        [("", "move this line directly below [lb]"), ("[lb]", "may appear only once")],
+    )
+    def test_name_appended_after_a_table_is_explained(self, loader, header, advice) -> None:
+        lines = ["[lb]", '[lb."a.example.org"]', 'endpoints = ["192.0.2.1"]']
+        lines += [header, '"b.example.org" = ["192.0.2.1"]']
+        (problem,) = loader.problems("\n".join(lines))
+        assert advice in problem
+
     def test_pasted_unicode_character_is_named_in_the_error(self, loader: ConfigLoader) -> None:
         (problem,) = loader.problems("a =\u00a01\n")
         assert "; the text contains a no-break space (U+00A0)" in problem

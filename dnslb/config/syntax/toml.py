@@ -67,6 +67,8 @@ def _syntax_hint(line: str, col: int, reason: str) -> str:
     if line.lstrip().startswith("[provider.") and reason.startswith("cannot overwrite"):
         replacement = "a [provider.NAME] table that has type = ..."
         return f"; replace the earlier 'provider = ...' with {replacement}"
+    if line.lstrip().startswith("[") and reason.startswith("cannot declare"):
+        return "; a table's header may appear only once, so move these keys below the earlier one"
     if col < 0 or not reason.startswith(("invalid value", "expected newline", "unclosed array")):
         return ""
     start_match = _WORD_START_RE.search(line[:col])

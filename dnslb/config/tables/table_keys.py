@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import Any, TypeVar, cast
 
@@ -632,14 +632,20 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
 
 _NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
 _DEFAULT_HINT = " or, as the default for all names, above the first table"
+_NAME_HINT = (
+    "; a key belongs to the last table header above it, so to add a name, "
+    "move this line directly below [lb]"
+)
 
 
-def unknown_key_hint(key: str, known_keys: Iterable[str]) -> str:
+def unknown_key_hint(key: str, known_keys: Collection[str]) -> str:
     """Return a hint to append to the error for an unknown key, or "".
 
     The hint names the table that the key belongs in, the guide for it, or a similar key in
     ``known_keys``.
     """
+    if "." in key and not typo_hint(key, known_keys):
+        return _NAME_HINT
     if hint := steering_hint(key):
         return hint
     for location, table_keys in _KEYS_BY_TABLE.items():
