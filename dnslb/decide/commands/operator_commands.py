@@ -330,12 +330,14 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
             raise CommandRefused(
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )
-        return AcceptedCommand((), f"{name} is already released; dnslb manages no records there")
+        return AcceptedCommand((), f"{name} is already released; {_describe_no_records(command)}")
     changes: tuple[StateChange, ...] = ()
     if name in context.missing_names:  # The operator confirms that the removal is intended.
         changes = (_deactivation(name, context),)
     if name not in owned_names:
-        return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
+        return AcceptedCommand(
+            changes, f"{name} released; {_describe_no_records(command)}", (name,)
+        )
     if command.delete:
         request = _deletion_request(name, command, context, now)
         return AcceptedCommand((*changes, request), f"requested the deletion of {name}", (name,))
@@ -344,6 +346,13 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
     return AcceptedCommand(changes, message, names_to_forget=(name,))
+
+
+def _describe_no_records(command: Command) -> str:
+    text = "dnslb manages no records there"
+    if command.delete:
+        text += ", so it deleted nothing; delete any remaining records at the provider"
+    return text
 
 
 def _release_unconfirmed_name(

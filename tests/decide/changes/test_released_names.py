@@ -46,6 +46,15 @@ def test_alert_for_a_released_name_without_records_reports_no_addresses() -> Non
     assert sim.status.attention == ()
 
 
+def test_delete_after_a_release_says_that_it_deleted_nothing() -> None:
+    sim = sim_with_released_name()
+    assert sim.command("release", OLD_NAME).ok
+    reply = sim.command("release", OLD_NAME, delete=True)
+    assert reply.ok
+    assert "deleted nothing" in reply.sentence
+    assert sim.dns(OLD_NAME)
+
+
 def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> None:
     """The approval ends with the deletion. A name that is added and removed again is only
     released.
