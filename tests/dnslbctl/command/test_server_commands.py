@@ -157,6 +157,12 @@ def test_incidents_say_when_there_is_no_history(served, cli):
     assert "journal (event history on disk) is disabled" in error
 
 
+def test_piped_incidents_point_to_servers_on_standard_error(served, cli):
+    _, output, error = cli.ctl("incidents")
+    assert "dnslbctl servers" in error
+    assert "dnslbctl servers" not in output
+
+
 def log_failures(served):
     """Log that a server failed in six names on 2 January 1970."""
     text = f"{FAILED[0]}: down"
