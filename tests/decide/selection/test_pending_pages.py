@@ -205,6 +205,15 @@ def test_failure_without_an_alternative_warns_at_once() -> None:
     assert "unknown" in alerts(sim, "warning")
 
 
+def test_down_vote_without_a_majority_is_reported_while_pages_are_pending() -> None:
+    sim = restarted()
+    for _ in range(35):
+        report_ports(sim, agents=slice(1), page_vote=DOWN, seconds=1)
+        report_ports(sim, agents=slice(1, 3), seconds=1)
+    assert sim.status.loadbalancers[WWW].awaits_page_checks
+    assert "possibly-down" in alerts(sim, "warning")
+
+
 def test_stuck_write_pages_in_time() -> None:
     sim = restarted()
     sim.holds_writes = True
