@@ -40,3 +40,9 @@ def server_labels(
         else:
             labels.append(server.removesuffix("."))
     return labels
+
+
+def family_of(addresses: Iterable[str]) -> str:
+    """Return "IPv4" or "IPv6" if all these addresses of named servers have it; otherwise ""."""
+    families = {"IPv6" if ":" in address else "IPv4" for address in addresses}
+    return families.pop() if len(families) == 1 else ""

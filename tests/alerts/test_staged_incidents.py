@@ -16,7 +16,8 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.alerting.log_resolution import still_true_reason
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverBatch, FailoverDetector
+from dnslb.daemon.notify.failover_detector import FailoverDetector
+from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverBatch
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
@@ -65,7 +66,8 @@ class NotifyingController:
         messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
-            for failover in self.failover_detector.observe(self.sim.status):
+            detector = self.failover_detector
+            for failover in detector.observe(self.sim.status) + detector.poll(self.sim.now):
                 self.failover_batch.add(failover)
             self.sim.wait(1)
             if notification := self.failover_batch.due_message(self.sim.now, self.sim.status, ()):

@@ -1,99 +1,108 @@
-"""Words a message about failovers and recoveries by server, for a reader with a phone."""
+"""Words a message about failovers and recoveries by server, with their addresses."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple
 
+from dnslb.api.server_names import server_labels
 from dnslb.api.text import is_or_are, join_limited, plural
+from dnslb.daemon.notify.failover_detector import Move
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.sanitize_text import truncate
-from dnslb.model.views.status import ChangeView, Status
+from dnslb.model.views.status import Status
 
 _CAUSE_LENGTH_MAX = 60
 _FAMILY_BY_RTYPE = {"A": "IPv4", "AAAA": "IPv6"}
 
 
-class Move(NamedTuple):
-    """A failed address that has left an RRset, or a recovered one that has returned to it."""
-
-    address: str
-    change: ChangeView
-    is_withdrawal: bool
-    cause: Reason | None = None
-    """Why it failed. A return has this only if no message has reported the withdrawal."""
-
-
 def server_lines(moves: Sequence[Move], status: Status) -> list[str]:
-    """Return a line for the withdrawals and one for the returns, if there are any."""
+    """Return a line for each kind of move that ``moves`` has."""
     lines = []
-    if withdrawals := [move for move in moves if move.is_withdrawal]:
+    if withdrawals := [move for move in moves if move.kind == "withdrawn"]:
         lines.append(
-            f"failover: {_list(_addresses(withdrawals))} failed{_describe_cause(withdrawals)}, "
-            f"{_describe_outcome(withdrawals, status)}; "
+            f"failover: {_list(_labels(withdrawals, status))} failed{describe_cause(withdrawals)}, "
+            f"{_describe_outcome(withdrawals, status, 'withdrawn from')}; "
             f"{_describe_remainder(withdrawals, status)}"
         )
-    if returns := [move for move in moves if not move.is_withdrawal]:
-        addresses = _addresses(returns)
-        names = _describe_names(returns)
-        line = f"recovery: {_list(addresses)} {is_or_are(addresses)} back in {names}"
-        if cause := _describe_cause(returns):
-            line += f" after a failure{cause}"
-        lines.append(line)
+    if overdue := [move for move in moves if move.kind == "down-after-drain"]:
+        labels = _labels(overdue, status)
+        state = "is down after its drain" if len(labels) == 1 else "are down after their drains"
+        lines.append(
+            f"failover: {_list(labels)} {state}{describe_cause(overdue)}, "
+            f"{_describe_outcome(overdue, status, 'still out of')}; "
+            f"{_describe_remainder(overdue, status)}"
+        )
+    if returns := [move for move in moves if not move.is_failure]:
+        labels = _labels(returns, status)
+        outcome = describe_return(returns, status)
+        lines.append(f"recovery: {_list(labels)} {is_or_are(labels)} {outcome}")
     return lines
 
 
-def name_lines(moves: Sequence[Move]) -> list[str]:
+def name_lines(moves: Sequence[Move], status: Status) -> list[str]:
     """Return the lines that list the names, and the standbys that have taken over."""
     lines = []
     if len(names := _names(moves)) > 1:
         lines.append(f"names: {join_limited(names, 5)}")
-    changes = [move.change for move in moves if move.is_withdrawal]
-    added = {address for one in changes for address in set(one.after).difference(one.before)}
-    if standbys := sorted(added.difference(_addresses(moves))):
-        lines.append(f"added instead: {join_limited(standbys, 3)}")
+    added = {address for move in moves for address in move.replacements}
+    if standbys := sorted(added.difference(move.address for move in moves)):
+        labels = server_labels(standbys, status.server_by_address)
+        lines.append(f"added instead: {join_limited(labels, 3)}")
     return lines
 
 
-def _addresses(moves: Sequence[Move]) -> list[str]:
-    return sorted({move.address for move in moves}, key=lambda one: (rtype_of(one), one))
+def describe_return(returns: Sequence[Move], status: Status, family_note: str = "") -> str:
+    """Say where recovered addresses are now, such as "back in 3 names"."""
+    views = status.loadbalancers
+    text = f"up again{family_note}"
+    if published := [m for m in returns if m.address in (views[m.name].published or ())]:
+        text = f"back{family_note} in {describe_names(published)}"
+    if cause := describe_cause(returns):
+        text += f" after a failure{cause}"
+    return text if published else f"{text}, but not in DNS"
 
 
-def _list(addresses: Sequence[str]) -> str:
-    return join_limited(addresses, 2)
+def _labels(moves: Sequence[Move], status: Status) -> list[str]:
+    addresses = sorted({move.address for move in moves}, key=lambda one: (rtype_of(one), one))
+    return server_labels(addresses, status.server_by_address)
+
+
+def _list(labels: Sequence[str]) -> str:
+    return join_limited(labels, 2)
 
 
 def _names(moves: Sequence[Move]) -> list[str]:
-    return sorted({move.change.key.name for move in moves})
+    return sorted({move.name for move in moves})
 
 
-def _describe_names(moves: Sequence[Move]) -> str:
+def describe_names(moves: Sequence[Move]) -> str:
+    """Return the only name, or the number of names."""
     names = _names(moves)
     return names[0] if len(names) == 1 else plural(len(names), "name", grouped=True)
 
 
-def _describe_outcome(withdrawals: Sequence[Move], status: Status) -> str:
+def _describe_outcome(withdrawals: Sequence[Move], status: Status, absence: str) -> str:
     """Say where the addresses are now, because a name that has gone down may take them back."""
     withdrawn = []
     kept = []
     for move in withdrawals:
-        view = status.loadbalancers[move.change.key.name]
+        view = status.loadbalancers[move.name]
         if view.state == "down" and move.address in (view.published or ()):
             kept.append(move)
         else:
             withdrawn.append(move)
     clauses = []
     if withdrawn:
-        clauses.append(f"withdrawn from {_describe_names(withdrawn)}")
+        clauses.append(f"{absence} {describe_names(withdrawn)}")
     if kept:
-        clauses.append(f"kept in {_describe_names(kept)} as a last resort")
+        clauses.append(f"kept in {describe_names(kept)} as a last resort")
     return ", ".join(clauses)
 
 
-def _describe_cause(moves: Sequence[Move]) -> str:
+def describe_cause(moves: Sequence[Move]) -> str:
     """Return the most common cause in parentheses, or "" if no agent gave one."""
     counts = Counter(_brief_cause(move.cause) for move in moves if move.cause is not None)
     if not counts:
@@ -114,12 +123,12 @@ def _describe_remainder(withdrawals: Sequence[Move], status: Status) -> str:
     has_failed_address = False
     is_dual_stack = False
     for move in withdrawals:
-        change = move.change
-        view = status.loadbalancers[change.key.name]
-        published = change.after if view.published is None else view.published
-        same_type = {address for address in published if rtype_of(address) == change.key.rtype}
-        counts[change.key] = len(same_type.difference(view.down_since))
-        has_failed_address |= counts[change.key] < len(same_type)
+        key = RRsetKey(move.name, rtype_of(move.address))
+        view = status.loadbalancers[move.name]
+        published = view.desired if view.published is None else view.published
+        same_type = {address for address in published if rtype_of(address) == key.rtype}
+        counts[key] = len(same_type.difference(view.down_since))
+        has_failed_address |= counts[key] < len(same_type)
         is_dual_stack |= len(same_type) < len(published)
     fewest = min(counts.values())
     worst_keys = [key for key, count in counts.items() if count == fewest]
