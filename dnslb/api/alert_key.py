@@ -38,6 +38,11 @@ class AlertKey(NamedTuple):
         return self.subject.partition(" at ")[2]
 
     @property
+    def server_address(self) -> str:
+        """The `server` without its host name, which can differ from zone to zone."""
+        return self.qualifier or self.server
+
+    @property
     def qualifier(self) -> str:
         """What `qualified` has added to the subject; otherwise ""."""
         return self.subject.removesuffix(")").partition(" (")[2]

@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from dnslb.advice.many_zones import notify_rate_advice
 from dnslb.api.text import join_limited
 from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.explanation import Explanation, HealthCount
@@ -161,8 +162,11 @@ def describe_lag(zone: str, lag: ServerLag) -> str:
     return f"{summary}. It {lag.sentence}{detail}"
 
 
-def lag_next_step(lag: ServerLag, provider: str) -> str:
-    """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
+def lag_next_step(lag: ServerLag, provider: str, zone_count: int = 1) -> str:
+    """Return the next step for a lagging name server.
+
+    ``provider`` is the provider's kind, and ``zone_count`` the number of all its zones.
+    """
     if lag.rcode == _RCODE_TRUNCATED:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
     if lag.rcode == RCODE_KEY_REFUSED:
@@ -191,10 +195,10 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
             "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
             f"skip it, {skip_advice}"
         )
-    return _outdated_server_next_step(lag, provider)
+    return _outdated_server_next_step(lag, provider, zone_count)
 
 
-def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
+def _outdated_server_next_step(lag: ServerLag, provider: str, zone_count: int) -> str:
     """Return the next step for a name server that responds, but with outdated records."""
     delta = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
@@ -223,7 +227,9 @@ def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
             "that server's serial is higher than the primary's, so it ignores updates; run "
             "rndc retransfer for the zone on that server"
         )
-    return "check zone transfers to that server (NOTIFY, TSIG, its log)"
+    next_step = "check zone transfers to that server (NOTIFY, TSIG, its log)"
+    rate_advice = notify_rate_advice(provider, zone_count)
+    return f"{next_step}; {rate_advice}" if rate_advice else next_step
 
 
 def missing_zone_next_step(name: str, provider: str | None) -> str:

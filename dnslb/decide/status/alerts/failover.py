@@ -116,9 +116,8 @@ class FailoverAlertBuilder:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
         name = finding.name
         settings = self.context.settings
-        provider = settings.provider_of(name)
         if finding.stage == "name-server" and zone is not None:
-            yield from propagation_alerts(zone, provider.kind, outdated_only=True)
+            yield from propagation_alerts(zone, self.zones, outdated_only=True)
         never_passed_ips = settings.by_name[name].auto_checks.never_passed.intersection(
             finding.addresses
         )
