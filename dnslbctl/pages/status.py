@@ -56,6 +56,7 @@ _BANNER_LENGTH_MAX = 77
 _UNREACHABLE_S_MIN = 5.0
 """An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_SHOWN_MAX = 3
+_ZONES_SHOWN_MAX = 20
 
 
 def status_page(
@@ -92,7 +93,7 @@ def status_page(
     rows += steering_rows(status)
     rows += _cluster_rows(status, members)
     rows += _change_rows(status, changes)
-    rows += [("zone", _zone_cell(zone, status)) for zone in status["zones"][:20]]
+    rows += [("zone", cell) for cell in _zone_cells(status)]
     if status["gate"] and status["role"] == "leader":
         rows.append(("startup", (status["gate"], "warn")))
     rows += [("notice", text) for text in _other_notices(root_causes)]
@@ -450,6 +451,33 @@ def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.Load
     ]
 
 
+def _zone_cells(status: messages.Status) -> list[Cell]:
+    """Describe the zones with the worst problems, and count those that do not fit."""
+    zones = sorted(status["zones"], key=_zone_problems, reverse=True)
+    cells = [_zone_cell(zone, status) for zone in zones[:_ZONES_SHOWN_MAX]]
+    if omitted_zones := zones[_ZONES_SHOWN_MAX:]:
+        cells.append(f"and {count(len(omitted_zones), 'more zone')}; --json lists all")
+    return cells
+
+
+def _zone_problems(zone: messages.Zone) -> tuple[bool, ...]:
+    """Return whether the zone has each kind of problem, the worst kind first."""
+    return (
+        bool(zone["error"]),
+        any(lag["overdue"] for lag in zone["lagging"]),
+        bool(zone["lagging"] or _lame_servers(zone)),
+        bool(zone["blocked"]),
+        bool(zone["unverified"]),
+    )
+
+
+def _lame_servers(zone: messages.Zone) -> Sequence[str]:
+    lame_servers = zone.get("not_serving")
+    # Older daemons do not send the `not_serving` field, so extract it from the message in their
+    # `unasked` field.
+    return not_serving(zone["unasked"]) if lame_servers is None else lame_servers
+
+
 def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     now = status["at"]
     # Say why the zone's writes are blocked only if changes are pending or the zone has an error.
@@ -467,12 +495,7 @@ def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     for lag in zone["lagging"]:
         condition = "without a usable response" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {condition} for {age_of(lag['since'], now)}"
-    lame_servers = zone.get("not_serving")
-    # Older daemons do not send the `not_serving` field, so extract it from the message in their
-    # `unasked` field.
-    if lame_servers is None:
-        lame_servers = not_serving(zone["unasked"])
-    text = "; ".join([text, *lame_servers])
+    text = "; ".join([text, *_lame_servers(zone)])
     if zone["error"]:
         attempts = f"{zone['failures']:,} attempts" if zone["failures"] > 1 else "attempt"
         text += f"; the last {attempts} failed"

@@ -74,10 +74,11 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         for warning in name_warnings:
             report_finding(ProviderFinding("warning", "discover", warning))
     measurements = None
+    check_provider = partial(_check_provider, folds_zones=sys.stdout.isatty() and not as_json)
     configs = require_providers(config) if name is None else provider_configs_for(config, name)
     for cfg in configs:
         try:
-            check = partial(_check_provider, config, cfg, name, report_finding)
+            check = partial(check_provider, config, cfg, name, report_finding)
             provider_measurements = call_provider(cfg, check, limit_s=CHECK_S_MAX)
             measurements = measurements or provider_measurements
         except DnslbError as error:
@@ -114,8 +115,11 @@ async def _check_provider(
     report: ReportFinding,
     bundle: ProviderBundle,
     clock: Clock,
+    *,
+    folds_zones: bool,
 ) -> dict[str, Any] | None:
-    await ReadOnlyProviderCheck(config, bundle, report).run(has_canary=name is not None)
+    check = ReadOnlyProviderCheck(config, bundle, report)
+    await check.run(has_canary=name is not None, folds_zones=folds_zones)
     if name is None:
         return None
     other_bundles: list[ProviderBundle] = []

@@ -5,12 +5,15 @@ A provider error is reported as such, and never taken as evidence about the reco
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
 from dnslb.advice.long_ttl import long_ttl
+from dnslb.advice.many_zones import notify_rate_advice
 from dnslb.advice.proxied_names import find_proxy_blockers
 from dnslb.api.codec import to_time
+from dnslb.api.text import plural
 from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -28,6 +31,8 @@ from dnslb.providers import features
 Level = Literal["ok", "info", "warning", "error"]
 CLOCK_SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
+UNFOLDED_ZONES_MAX = 5
+"""How many zones without a problem are reported in full when the others are folded."""
 _PLACEHOLDER_NAME = "canary.invalid"
 """The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
 _NO_ZONE_MSG = "the provider has no zone that contains"
@@ -57,6 +62,48 @@ class _SubjectPrefixedFinding(ProviderFinding):
 ReportFinding = Callable[[ProviderFinding], None]
 
 
+class _ZoneFolder:
+    """Passes findings on, but only counts the zones without a problem after the first few."""
+
+    def __init__(self, report: ReportFinding) -> None:
+        self._report = report
+        # The findings of the zone that is being checked; None outside `zone`.
+        self._held_findings: list[ProviderFinding] | None = None
+        self._good_zone_count = 0
+        self._folded_note_count = 0
+
+    def report(self, finding: ProviderFinding) -> None:
+        if self._held_findings is None:
+            self._report(finding)
+        else:
+            self._held_findings.append(finding)
+
+    @contextmanager
+    def zone(self) -> Iterator[None]:
+        """Hold back the findings of one zone until it is known whether any is a problem."""
+        findings = self._held_findings = []
+        try:
+            yield
+            if all(finding.level in ("ok", "info") for finding in findings):
+                self._good_zone_count += 1
+                if self._good_zone_count > UNFOLDED_ZONES_MAX:
+                    self._folded_note_count += sum(f.level == "info" for f in findings)
+                    findings.clear()
+        finally:
+            self._held_findings = None
+            for finding in findings:
+                self._report(finding)
+
+    def report_folded(self, provider: str) -> None:
+        """Report how many zones were left out, if any."""
+        if (zone_count := self._good_zone_count - UNFOLDED_ZONES_MAX) <= 0:
+            return
+        text = f"no errors or warnings in {plural(zone_count, 'more zone')}"
+        if self._folded_note_count:
+            text += f" ({plural(self._folded_note_count, 'info line')} not shown)"
+        self._report(ProviderFinding("ok", provider, f"{text}; pipe the output to list all zones"))
+
+
 class ReadOnlyProviderCheck:
     """Checks a provider's zones, records, markers, permissions and clock, read-only."""
 
@@ -64,22 +111,27 @@ class ReadOnlyProviderCheck:
         self._config = config
         self._provider_bundle = bundle
         self._provider = bundle.provider
-        self._report_finding = report
+        self._folder = _ZoneFolder(report)
+        self._report_finding = self._folder.report
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
         self._rrsets = {lb.name: failover_rrsets(lb) for lb in config.loadbalancers}
 
-    async def run(self, *, has_canary: bool = False) -> None:
+    async def run(self, *, has_canary: bool = False, folds_zones: bool = False) -> None:
         """Check the provider, and then each zone and its names, reporting every finding.
 
         With ``has_canary``, fencing and reloading are left to the canary test, which reports what
-        it measures.
+        it measures. With ``folds_zones``, one finding stands for most zones that have no problem.
         """
         zones = await self._group_by_zone([*{lb.name: lb for lb in self._config.lbs_and_templates}])
         # Without a zone the provider may be unreachable, so an "ok" for it would mislead.
         if zones and not has_canary:
             self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
-            await self._check_zone(zone, names, has_canary=has_canary)
+            with self._folder.zone() if folds_zones else nullcontext():
+                await self._check_zone(zone, names, has_canary=has_canary)
+        self._folder.report_folded(self._config.provider_text)
+        if advice := notify_rate_advice(self._config.provider, len(zones)):
+            self._report("info", self._config.provider_text, advice)
         provider = self._provider_bundle.raw_provider
         if isinstance(provider, features.ClockSkew) and provider.clock_skew_s is not None:
             self._report_clock_skew(provider.clock_skew_s)
