@@ -378,14 +378,15 @@ def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() ->
 # ------------------------------------------------------------------------------ many at once
 
 
-def many_zones_sim(zone_count: int = 40) -> ControllerSim:
+def many_zones_sim(zone_count: int = 40, **options: object) -> ControllerSim:
     """Return a simulation in which an address of this many zones has failed, and no write has
     finished.
     """
     zones = tuple(f"z{i}.example" for i in range(zone_count))
     lbs = [make_balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
     guard = GuardSettings(max_withdraw_total=1.0)
-    sim = ControllerSim(settings(*lbs, guard=guard, unverified=None), zones=zones).start()
+    config = settings(*lbs, guard=guard, unverified=None, **options)
+    sim = ControllerSim(config, zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
     for zone in zones:
@@ -426,6 +427,22 @@ def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     assert sim.expected_rrsets_by_zone == {}
     sim.wait(1)
     assert len(sim.expected_rrsets_by_zone) == 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("timeout_s", "delay_s"), [(600, 50), (60, 50), (20, 10)])
+def test_slow_writes_defer_verification_and_rereads_until_shortly_before_the_timeout(
+    timeout_s: int, delay_s: int
+) -> None:
+    sim = many_zones_sim(verify_timeout_s=timeout_s)
+    sim.holds_reads = True
+    for _ in range(0, delay_s, 4):
+        assert sim.expected_rrsets_by_zone == {}
+        sim.vote_all({})
+        finish_writes(sim, 1)
+        sim.wait(4)
+    assert sim.expected_rrsets_by_zone
+    assert sim.pending_reads == []
 
 
 @pytest.mark.slow

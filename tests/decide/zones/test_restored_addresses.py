@@ -12,6 +12,7 @@ from dnslb.model.dns.records import (
     Capabilities,
     ConfirmedRRset,
     Failure,
+    ServerLag,
     VerificationReport,
     ZoneReading,
 )
@@ -129,6 +130,10 @@ def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
     sim = ReadRecordingSim(
         settings(make_balancer(WWW, IP_A, IP_B), unverified=None)
     ).start_and_withdraw(IP_B)
+    sim.wait(21)
+    assert sim.zones_read == [], "the verifier has yet to report"
+    lag = ServerLag("ns2", False, "returns old records", (), 1, sim.now.wall, overdue=False)
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag,))))
     sim.wait(21)
     assert sim.zones_read == [ZONE], "the name servers have not confirmed the withdrawal"
     sim.confirm_at_name_servers()
