@@ -18,7 +18,7 @@ from dnslb.model.override_records import (
     OverrideKey,
     OverrideRecord,
     OverrideRecords,
-    overrides_in_effect,
+    top_overrides,
 )
 from dnslb.model.state.decision_settings import Settings
 
@@ -27,16 +27,16 @@ _Copies = Mapping[OverrideKey, OverrideCopy]
 
 
 def to_copies(records: OverrideRecords) -> dict[OverrideKey, Override]:
-    """Return the overrides in effect, with the fields by which older leaders extend them."""
+    """Return the top overrides, with the fields by which older leaders extend them."""
     return {key: copy.simplified() for key, copy in _project(records).items()}
 
 
 def _project(records: OverrideRecords) -> _Copies:
-    in_effect = overrides_in_effect(records)
-    return {copy.key: copy for record in records for copy in _copies_of(record, in_effect)}
+    top_by_key = top_overrides(records)
+    return {copy.key: copy for record in records for copy in _copies_of(record, top_by_key)}
 
 
-def _copies_of(record: OverrideRecord, in_effect: Overrides) -> Iterator[OverrideCopy]:
+def _copies_of(record: OverrideRecord, top_by_key: Overrides) -> Iterator[OverrideCopy]:
     pairs = {(c.lb, c.address) for c in record.covered}.union(record.exempt)
     reached_names = tuple(sorted(lb for lb, address in pairs if address == record.selector))
     is_for_address = bool(reached_names) and record.lb == ANY_SCOPE and record.site is None
@@ -45,7 +45,7 @@ def _copies_of(record: OverrideRecord, in_effect: Overrides) -> Iterator[Overrid
     providers_by_name = group_pairs(record.providers)
     coverage_by_key = {coverage.key: coverage for coverage in record.covered}
     for override in record.overrides():
-        if in_effect[override.key] != override:
+        if top_by_key[override.key] != override:
             continue
         coverage = coverage_by_key.get(override.key) or Coverage(*override.key)
         yield replace(

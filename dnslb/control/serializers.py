@@ -90,7 +90,7 @@ def status_message(
         (view for view in lbs if view.state != "healthy"),
         key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
     )
-    overrides = sorted(status.operator.overrides.values(), key=attrgetter("created_wall"))
+    overrides = sorted(status.operator.all_overrides, key=attrgetter("created_wall"))
     message: messages.Status = {
         "instance_id": instance_info.instance_id,
         "owner_id": instance_info.owner_id,
@@ -400,7 +400,7 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
 def active_command_messages(status: Status) -> list[messages.StandingOrder]:
     """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
     operator_state = status.operator
-    rows = [override_list_entry(override, status) for override in operator_state.overrides.values()]
+    rows = [override_list_entry(override, status) for override in operator_state.all_overrides]
     for pause in operator_state.pauses.values():
         row = _command_entry("pause", pause.scope or "all DNS changes", pause)
         rows.append({**row, "reason": pause.reason, "expires_at": time_or_none(pause.expires_wall)})

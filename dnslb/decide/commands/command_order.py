@@ -8,6 +8,7 @@ that found nothing to change. An arriving command is compared with that list:
 - If it would reverse what a later command asked for, it is refused as superseded.
 - If a later command asked for the same, that one's reason and expiry stay.
 - If a leader change leaves the order open, it is refused if it could put an address back into DNS.
+- With ``--keep-others``, it is independent of the drains and force-downs that it keeps.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from dnslb.decide.commands.override_commands import (
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.state.store_client import AcceptedCommand
 from dnslb.errors import CommandRefused
+from dnslb.model.balancers.site_names import site_in
 from dnslb.model.command_stamp import Stamp, lease_id
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import FencingToken
@@ -43,6 +45,7 @@ from dnslb.model.operator_commands import (
 
 _RESTORING_KINDS = ("clear", "force-up", "resume", "approve")
 """The commands that can put an address back into DNS."""
+_KEPT_KINDS = ("drain", "force-down")
 
 
 class _Effect(NamedTuple):
@@ -107,7 +110,9 @@ def _effects_of_later_commands(
     unordered_cmds = [record for record in reversed(history) if _is_unordered(record, stamp, lease)]
     superseded_effects = []
     for effect in effects:
-        newer_record = next((r for r in newer_cmds if _covers(r, command, effect, context)), None)
+        newer_record = next(
+            (r for r in newer_cmds if _conflicts(r, command, effect, context)), None
+        )
         if newer_record is None:
             if effect.is_change and command.kind in _RESTORING_KINDS:
                 _refuse_if_unordered(command, effect, unordered_cmds, context)
@@ -137,7 +142,7 @@ def _refuse_if_unordered(
     command: Command, effect: _Effect, records: list[CommandRecord], context: CommandContext
 ) -> None:
     for entry in records:
-        if _covers(entry, command, effect, context):
+        if _conflicts(entry, command, effect, context):
             raise CommandRefused(
                 f"{_format(command)} was delayed across a leader change, and could undo a command "
                 f"that may be newer ({_format(entry)}, by {entry.by}), so nothing was changed; run "
@@ -151,7 +156,7 @@ def _command_effects(
     decisions = state.approvals if command.kind == "approve" else state.dropped
     yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted_command.held_ids)
     if accepted_command.override_edit is not None:
-        yield from _override_effects(accepted_command.override_edit, state)
+        yield from _override_effects(command, accepted_command.override_edit, state)
     for change in accepted_command.changes:
         match change:
             case SetPause(pause):
@@ -164,10 +169,12 @@ def _command_effects(
                 pass
 
 
-def _override_effects(edit: OverrideEdit, state: OperatorState) -> Iterator[_Effect]:
+def _override_effects(
+    command: Command, edit: OverrideEdit, state: OperatorState
+) -> Iterator[_Effect]:
     if edit.record:
         for override in edit.record.overrides():
-            previous = state.overrides.get(override.key)
+            previous = next((o for o in state.stack_of(override.key) if not command.keeps(o)), None)
             is_change = previous is None or previous.kind != override.kind
             yield _Effect(override.endpoint, is_change, override.lb)
     for lb, subject in edit.ended_keys:
@@ -175,6 +182,39 @@ def _override_effects(edit: OverrideEdit, state: OperatorState) -> Iterator[_Eff
         is_taken_over = lb == ANY_SCOPE and edit.record and edit.record.reaches_later_names
         if (lb, subject) in state.overrides and not is_taken_over:
             yield _Effect(subject, True, lb)
+
+
+def _conflicts(
+    record: CommandRecord, command: Command, effect: _Effect, context: CommandContext
+) -> bool:
+    """Return whether the order of ``record`` and ``command`` may matter for this entry."""
+    if not _covers(record, command, effect, context):
+        return False
+    if not command.keep_others or site_in(effect.subject) is not None:
+        return True
+    if record.kind in _KEPT_KINDS:
+        return _may_have_set_own_drain(record, command, effect, context)
+    return not record.kind == command.kind == "clear"
+
+
+def _may_have_set_own_drain(
+    record: CommandRecord, command: Command, effect: _Effect, context: CommandContext
+) -> bool:
+    """Return whether the drain that has the command's reason may date from ``record`` or later.
+
+    The history has no reasons. But the drain is older if, for each drain and force-down from
+    ``record`` on, the entry has a newer override that the command keeps.
+    """
+    stack = context.operator.stack_of((effect.lb, effect.subject))
+    if not (own_times := [o.created_wall for o in stack if not command.keeps(o)]):
+        return False
+    newer_count = sum(override.created_wall > max(own_times) for override in stack)
+    command_count = sum(
+        _covers(entry, command, effect, context)
+        for entry in context.operator.history
+        if entry.revision >= record.revision and entry.kind in _KEPT_KINDS
+    )
+    return newer_count < command_count
 
 
 def _covers(

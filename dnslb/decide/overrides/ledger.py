@@ -13,6 +13,7 @@ from dnslb.model.override_records import (
     OverrideKey,
     OverrideRecord,
     OverrideRecords,
+    hidden_overrides,
     overrides_in_effect,
 )
 from dnslb.model.state.decision_settings import Settings
@@ -31,6 +32,7 @@ class OverrideLedger:
         self.records: OverrideRecords = ()
         self.in_effect: Mapping[OverrideKey, Override] = {}
         """The overrides of ``records``. It remains the same object until its content changes."""
+        self.hidden: tuple[Override, ...] = ()
         self._settings = Settings()
         self._stored_rows: Mapping[str, OverrideRecord] = {}
         self._stored_copies: Mapping[OverrideKey, Override] = {}
@@ -51,6 +53,7 @@ class OverrideLedger:
         self.records = match_records(_oldest_first(records), settings)
         if (overrides := overrides_in_effect(self.records)) != self.in_effect:
             self.in_effect = overrides
+        self.hidden = hidden_overrides(self.records, overrides)
         self._unstored_changes = self._changes_to(self.records)
 
     def changes_for_command(self, edit: OverrideEdit) -> tuple[StateChange, ...]:

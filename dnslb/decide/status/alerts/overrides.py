@@ -78,7 +78,7 @@ def override_alerts(
 ) -> list[StatusAlert]:
     """Return alerts for the overrides that expire soon or may be forgotten."""
     alerts = []
-    for override in operator_state.overrides.values():
+    for override in operator_state.all_overrides:
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
         if now.wall < warning_wall or warning_wall == override.expires_wall:
@@ -119,6 +119,6 @@ def _warning_time_wall(override: Override | Pause) -> float:
 
 def next_override_warning_s(operator: OperatorState, now: Now) -> float | None:
     """Return the seconds until the next override or pause becomes a warning, or None."""
-    overrides: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
+    overrides: list[Override | Pause] = [*operator.all_overrides, *operator.pauses.values()]
     delays_s = [_warning_time_wall(override) - now.wall for override in overrides]
     return min((delay_s for delay_s in delays_s if delay_s > 0), default=None)
