@@ -111,8 +111,6 @@ class UpstreamSession:
 
     async def _sync_monitors(self) -> bool:
         response = await self.upstream.fetch_monitors()
-        if response.supports_rechecks:
-            self.recheck_support_event.set()
         if response == self._list_response:
             return False
         parse_list = partial(
@@ -127,6 +125,9 @@ class UpstreamSession:
             message = f"{self.name}: the response is invalid ({error})"
             raise UpstreamError(message, was_reached=True) from error
         self._list_response = response
+        # Not before the list is parsed, because recheck requests refer to it.
+        if response.supports_rechecks:
+            self.recheck_support_event.set()
         self._posted_votes = None
         if self.check_list is not None and fetched_list.monitors == self.check_list.monitors:
             # Keep the existing monitor list object, because the prober treats a new object as a

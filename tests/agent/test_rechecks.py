@@ -1,0 +1,41 @@
+"""An agent's long poll for recheck requests."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from dnslb.agent.agent import INLINE_PARSE_BYTES_MAX
+from dnslb.agent.upstream import MonitorListResponse
+from dnslb.model.checks.monitor import Monitor
+from tests.agent.scripted import MONITOR_1, AgentHarness, ScriptedUpstream
+from tests.patience import WAIT_TIMEOUT_S
+
+
+class UpstreamWithRequest(ScriptedUpstream):
+    """Responds to every poll at once, with a request to recheck `MONITOR_1`."""
+
+    async def fetch_monitors(self) -> MonitorListResponse:
+        return replace(await super().fetch_monitors(), supports_rechecks=True)
+
+    def new_long_poll_client(self) -> UpstreamWithRequest:
+        return self
+
+    async def poll_rechecks(self) -> list[str]:
+        return [MONITOR_1.id]
+
+
+@pytest.mark.parametrize("mode", ["first", "all"])
+async def test_request_waits_until_a_large_monitor_list_is_parsed(
+    mode: str, nursery: trio.Nursery
+) -> None:
+    upstream = UpstreamWithRequest("dnslb", MONITOR_1, is_rich=True)
+    upstream.monitor_list_body += b" " * INLINE_PARSE_BYTES_MAX
+    sender, rechecks = trio.open_memory_channel[list[Monitor]](100)
+    harness = AgentHarness(upstream, mode=mode, recheck_if_up=sender.send_nowait)
+    nursery.start_soon(harness.agent.run)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        assert await rechecks.receive() == [MONITOR_1]
+    nursery.cancel_scope.cancel()
