@@ -1,0 +1,84 @@
+"""Describes which servers, and how many names, a reload adds, changes or removes. No I/O."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.api.server_names import group_by_server, server_labels
+from dnslb.api.text import join_limited
+from dnslb.config.config import Config
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.grouping import group_pairs
+from dnslb.model.names import plain_name
+
+
+def describe_reload(old: Config, new: Config) -> list[str]:
+    """Return a line for each kind of change to the servers, and one for the names, if any."""
+    lines = [
+        f"servers {verb}: {join_limited(labels)}"
+        for verb, labels in _compare_servers(old, new).items()
+        if labels
+    ]
+    if counts := [f"{count} {verb}" for verb, count in _compare_names(old, new).items() if count]:
+        lines.append(f"names: {', '.join(counts)}")
+    return lines
+
+
+def _compare_servers(old: Config, new: Config) -> dict[str, list[str]]:
+    """Return the labels of the servers for each kind of change.
+
+    A server that only gets or loses a name is neither added nor removed.
+    """
+    old_servers = _addresses_by_server(old)
+    new_servers = _addresses_by_server(new)
+    old_addresses = set[str]().union(*old_servers.values())
+    new_addresses = set[str]().union(*new_servers.values())
+    old_lines = _lines_by_server(old)
+    new_lines = _lines_by_server(new)
+    labels: dict[str, list[str]] = {"added": [], "named": [], "changed": [], "removed": []}
+    for server, addresses in new_servers.items():
+        if server in old_servers:
+            if old_lines.get(server) != new_lines.get(server):
+                labels["changed"] += server_labels(addresses, new.server_by_address)
+        elif not old_addresses.issuperset(addresses):
+            labels["added"] += server_labels(addresses, new.server_by_address)
+        elif server in new_lines:
+            labels["named"] += server_labels(addresses, new.server_by_address)
+    for server, addresses in old_servers.items():
+        if server not in new_servers:
+            gone = (address for address in addresses if address not in new_addresses)
+            labels["removed"] += server_labels(gone, old.server_by_address)
+    return labels
+
+
+def _addresses_by_server(config: Config) -> dict[str, list[str]]:
+    listed = (address for lb in config.loadbalancers for address in lb.addresses)
+    return group_by_server((*config.server_by_address, *listed), config.server_by_address)
+
+
+def _lines_by_server(config: Config) -> dict[str, list[tuple[str, object]]]:
+    """Return each named server's groups, with its endpoints there."""
+    return group_pairs(
+        (server, (group, endpoints))
+        for group, servers in sorted(config.server_groups.items())
+        for server, endpoints in servers.items()
+    )
+
+
+def _compare_names(old: Config, new: Config) -> dict[str, int]:
+    old_names = _lbs_by_dns_name(old)
+    new_names = _lbs_by_dns_name(new)
+    kept_names = old_names.keys() & new_names.keys()
+    return {
+        "added": len(new_names) - len(kept_names),
+        "changed": sum(old_names[name] != new_names[name] for name in kept_names),
+        "removed": len(old_names) - len(kept_names),
+    }
+
+
+def _lbs_by_dns_name(config: Config) -> dict[str, list[LoadBalancer]]:
+    """Return the load balancers without their servers' names, which change no record or check."""
+    return group_pairs(
+        (plain_name(lb.name), replace(lb, server_names=()) if lb.server_names else lb)
+        for lb in config.loadbalancers
+    )
