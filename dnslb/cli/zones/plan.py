@@ -13,10 +13,9 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import islice
 from pathlib import Path
 
 import trio
@@ -47,6 +46,7 @@ from dnslb.cli.zones.plan_apply import (
     plan_id,
     validate_plan_id,
 )
+from dnslb.cli.zones.plan_changes import change_lines, unhealthy_lines
 from dnslb.cli.zones.plan_sources import unplanned_names
 from dnslb.config.config import Config
 from dnslb.config.validation import find_pitfalls
@@ -70,7 +70,6 @@ OBSERVE_TIMEOUT_S = 300.0
 SETTLE_TIMEOUT_S = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
-UNHEALTHY_SHOWN_MAX = 20
 _UP_AFTER_SLACK_S = 0.5
 _CHANGE_JSON_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
 _PROBLEM_FIELDS = ("severity", "subject", "sentence")
@@ -253,8 +252,7 @@ def _print_daemon_plan(
     for alert in alerts:
         if alert["kind"] in (NOT_READY, Kind.ENDPOINTS_FROM):
             print(f"{alert['severity']}: {alert['sentence']}\n  next: {alert['next']}")
-    for change in changes:
-        _print_change(change)
+    _print_changes(changes, config)
     if unread_zones:
         raise DnslbError(f"cannot determine what would change in {join_limited(unread_zones, 3)}")
     if unplanned := unplanned_names(config, alerts):
@@ -519,10 +517,10 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
     open_changes = _open_changes(status)
     _print_problems(status, refusals, config)
     _print_notes(_info_notes(status, refusals))
-    _print_unhealthy_endpoints(status)
+    for line in unhealthy_lines(status, should_fold=sys.stdout.isatty()):
+        print(line)
     if unread_names := sorted(_unread_names(status) | _names_in_failed_zones(status)):
-        for change in open_changes:
-            _print_change(change)
+        _print_changes(open_changes, config)
         raise DnslbError(f"cannot determine what would change for {join_limited(unread_names, 3)}")
     if unplanned := _unplanned_names(status, config):
         print(_describe_unplanned(unplanned))
@@ -537,22 +535,17 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
             caveat = " now, but a critical problem remains (see above)" if is_critical else ""
         print(f"{'no other name' if unplanned else 'nothing'} would change{caveat}")
         return 0
-    _print_planned_changes(status, open_changes, error_zones)
+    _print_changes(open_changes, config, partial(_find_blocker, status, error_zones))
     if advice := run_async(partial(fetch_apply_advice, config, net_changes(open_changes))):
         print(advice)
     return 2
 
 
-def _print_planned_changes(
-    status: Status, changes: Iterable[Change], error_zones: Collection[str]
-) -> None:
-    """Print each change, and the problem that blocks it, if any."""
-    for change in changes:
-        is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
-        _print_change(change)
-        if is_blocked or change["zone"] in error_zones:
-            blocker_text = change["name"] if is_blocked else f"zone {change['zone']}"
-            print(f"  this change is blocked by the problem with {blocker_text} (see above)")
+def _find_blocker(status: Status, error_zones: Collection[str], change: Change) -> str:
+    """Return the name or zone whose problem blocks a change, or ""."""
+    if _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"])):
+        return change["name"]
+    return f"zone {change['zone']}" if change["zone"] in error_zones else ""
 
 
 def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:
@@ -568,23 +561,14 @@ def _print_problems(status: Status, refusals: list[ProviderFinding], config: Con
         print(f"critical: {finding}")
 
 
-def _print_unhealthy_endpoints(status: Status) -> None:
-    """Print the unhealthy endpoints with the reason for each."""
-    lbs = (lb for lb in status.loadbalancers.values() if lb.living < lb.total)
-    down_pairs = ((lb.name, e) for lb in lbs for e in lb.endpoints if e.counts_as != "living")
-    for name, endpoint_view in islice(down_pairs, UNHEALTHY_SHOWN_MAX):
-        address = endpoint_view.endpoint.address.removesuffix(".")
-        print(f"{address} ({endpoint_view.endpoint.monitor.url}) in {name}: {endpoint_view.reason}")
-    if omitted_count := sum(1 for _ in down_pairs):
-        print(f"{omitted_count} more endpoint{'s are' if omitted_count > 1 else ' is'} unhealthy")
-
-
-def _print_change(change: Change) -> None:
-    prefix = "  held for approval: " if change["state"] == "held" else "  "
-    print(f"{change['name']} {change['type']}  (zone {change['zone']})")
-    for value in change["before"]:
-        print(f"  {'-' if value not in change['after'] else ' '} {value}")
-    for value in change["after"]:
-        if value not in change["before"]:
-            print(f"  + {value}")
-    print(f"{prefix}{without_dry_run(change['reason'])}")
+def _print_changes(
+    changes: Sequence[Change], config: Config, find_blocker: Callable[[Change], str] | None = None
+) -> None:
+    lines = change_lines(
+        changes,
+        config.server_by_address,
+        should_fold=sys.stdout.isatty(),
+        find_blocker=find_blocker,
+    )
+    for line in lines:
+        print(line)
