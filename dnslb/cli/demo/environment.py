@@ -25,7 +25,7 @@ AGENT_NUMBER_ENV_VAR = "DEMO_AGENT"
 It is a number rather than the agent's name, because every value read from ``env:`` is redacted
 wherever it appears in the logs.
 """
-ENDPOINT_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+ADDRESS_BY_SERVER = {f"web{number}": f"192.0.2.{number}" for number in range(1, 5)}
 
 _ZONE_TEXT = """\
 ; a zone file like any other: dnslb changes the addresses of www and the serial, nothing else
@@ -42,6 +42,7 @@ _HTTP_OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\
 class DemoWebServer:
     """A web server on loopback, published under an address from the documentation range."""
 
+    name: str
     address: str
     port: int
     blocked_agents: set[int] = field(default_factory=set)
@@ -89,13 +90,15 @@ class DemoFiles:
 
 
 def loadbalancer_toml(servers: Sequence[DemoWebServer], max_withdraw: str) -> str:
-    """Return the TOML table that configures the demo's load balancer."""
-    endpoints = "\n".join(
-        f'  {{ monitor = "http://{LOOPBACK_IP}:{server.port}", address = "{server.address}" }},'
+    """Return the TOML tables that configure the demo's servers and its load balancer."""
+    server_lines = "".join(
+        f'{server.name} = [{{ monitor = "http://{LOOPBACK_IP}:{server.port}", '
+        f'address = "{server.address}" }}]\n'
         for server in servers
     )
     return (
-        f'[lb."{NAME}"]\nendpoints = [\n{endpoints}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
+        f"[servers.web]\n{server_lines}\n"
+        f'[lb."{NAME}"]\nendpoints = ["web"]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
         f'headers = {{ X-Agent = "env:{AGENT_NUMBER_ENV_VAR}" }}\n'
         f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
@@ -146,9 +149,7 @@ class DemoOutput:
         self._print(self._color(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
         self._print(hint)
         self._print()
-        self._print(
-            "The daemons check four endpoints of one name; the leader writes the zone file."
-        )
+        self._print("The daemons check the servers web1 to web4; the leader writes the zone file.")
         self._print(self._color(f"configuration  {config}", _DIM))
         self._print(self._color(f"zone file      {zone}", _DIM))
         self._print(self._color("Press Ctrl-C to stop and clean up.", _DIM))

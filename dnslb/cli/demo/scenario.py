@@ -68,17 +68,17 @@ class DemoState:
 
 async def crash_endpoint(demo: DemoState) -> None:
     server = demo.servers[1]
-    demo.crash_endpoints(f"{server.address} crashes", server)
+    demo.crash_endpoints(f"{server.name} crashes", server)
 
 
 async def recover_endpoint(demo: DemoState) -> None:
     server = demo.servers[1]
-    await demo.start_endpoints(f"{server.address} is restarted", server)
+    await demo.start_endpoints(f"{server.name} is restarted", server)
 
 
 async def break_agent_network(demo: DemoState) -> None:
     member = demo.cluster.members[2]
-    demo.output.print_step(f"agent {member.name} loses its network, and sees all endpoints as down")
+    demo.output.print_step(f"agent {member.name} loses its network, and sees all servers as down")
     for server in demo.servers:
         server.blocked_agents.add(member.agent_number)
     await trio.sleep(2)
@@ -92,18 +92,18 @@ async def restore_agent_network(demo: DemoState) -> None:
 
 
 async def drain_endpoint(demo: DemoState) -> None:
-    address = demo.servers[0].address
-    title = f'the operator runs: dnslbctl drain {address} --reason "new disk"'
-    await demo.send_command(title, "drain", address, reason="new disk")
+    name = demo.servers[0].name
+    title = f'the operator runs: dnslbctl drain {name} --reason "new disk"'
+    await demo.send_command(title, "drain", name, reason="new disk")
 
 
 async def clear_drain(demo: DemoState) -> None:
-    address = demo.servers[0].address
-    await demo.send_command(f"the operator runs: dnslbctl clear {address}", "clear", address)
+    name = demo.servers[0].name
+    await demo.send_command(f"the operator runs: dnslbctl clear {name}", "clear", name)
 
 
 async def cut_power(demo: DemoState) -> None:
-    title = "power outage: three of the four endpoints fail at once"
+    title = "power outage: three of the four servers fail at once"
     demo.crash_endpoints(title, *demo.servers[1:])
 
 
@@ -124,7 +124,7 @@ async def restore_power(demo: DemoState) -> None:
 async def kill_leader(demo: DemoState) -> None:
     leader = await demo.cluster.wait_for_leader()
     server = demo.servers[2]
-    title = f"the leader, {leader.name}, is killed (kill -9), and {server.address} crashes"
+    title = f"the leader, {leader.name}, is killed (kill -9), and {server.name} crashes"
     demo.crash_endpoints(title, server)
     leader.kill()
     demo.killed_member = leader
@@ -133,7 +133,7 @@ async def kill_leader(demo: DemoState) -> None:
 
 
 async def restart_endpoints(demo: DemoState) -> None:
-    await demo.start_endpoints("both endpoints are restarted", *demo.servers[1:3])
+    await demo.start_endpoints("both servers are restarted", *demo.servers[1:3])
 
 
 async def restart_killed_member(demo: DemoState) -> None:
@@ -150,7 +150,7 @@ async def freeze_leader(demo: DemoState) -> None:
     """
     leader = await demo.cluster.wait_for_leader()
     server = demo.servers[3]
-    title = f"the leader, {leader.name}, freezes (SIGSTOP), and {server.address} crashes"
+    title = f"the leader, {leader.name}, freezes (SIGSTOP), and {server.name} crashes"
     demo.crash_endpoints(title, server)
     leader.send_signal(signal.SIGSTOP)
     successor = await demo.cluster.wait_for_leader(skip=leader)
@@ -163,7 +163,7 @@ async def freeze_leader(demo: DemoState) -> None:
     result_text = "nothing" if demo.zone.read_bytes() == old_zone else "to the zone, which is a bug"
     role = await leader.wait_ready()
     demo.output.print_result(f"{leader.name} is a {role} now, and has written {result_text}")
-    await demo.start_endpoints(f"{server.address} is restarted", server)
+    await demo.start_endpoints(f"{server.name} is restarted", server)
 
 
 async def transfer_leadership(demo: DemoState) -> None:

@@ -95,7 +95,7 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
     failover_pattern = re.compile(
         r"""->\ zone\ file:\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
-        .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
+        .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ web3\ crashes
         .*?\b(?!\1\b)(\w+)\ is\ the\ new\ leader""",
         re.DOTALL | re.VERBOSE,
     )
@@ -203,7 +203,7 @@ async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent_number)
             return b"".join([chunk async for chunk in stream])
 
-    server = DemoWebServer("192.0.2.1", free_port(), {3})
+    server = DemoWebServer("web1", "192.0.2.1", free_port(), {3})
     await server.start(nursery)
     assert await request_as_agent(3) == b""
     assert (await request_as_agent(1)).startswith(b"HTTP/1.1 200 ")
