@@ -20,7 +20,8 @@ RUN_PAGE = HelpPage(
 )
 INIT_PAGE = HelpPage(
     "init",
-    "NAME[:PORT][/PATH]... [-o FILE] [--owner-id ID] [--notify URL] [PROVIDER FLAGS]",
+    "NAME[:PORT][/PATH]... [-o FILE] [--server HOST]... [--owner-id ID] [--notify URL] "
+    "[PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
@@ -29,8 +30,16 @@ INIT_PAGE = HelpPage(
     "application; to specify the health endpoint yourself, give NAME/PATH. For another port or "
     "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
     "(see 'dnslb run --help').",
-    ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
-    (options.OUTPUT_FILE_FLAG, options.INIT_OWNER_ID_FLAG, options.INIT_NOTIFY_FLAG),
+    (
+        "dnslb init www.example.org mail.example.org:25 -o dnslb.toml",
+        "dnslb init www.example.org --server web1.example.org --server web2.example.org",
+    ),
+    (
+        options.OUTPUT_FILE_FLAG,
+        options.INIT_SERVER_FLAG,
+        options.INIT_OWNER_ID_FLAG,
+        options.INIT_NOTIFY_FLAG,
+    ),
     takes_daemon_flags=True,
     arg_kind="names",
 )
@@ -74,8 +83,8 @@ PLAN_PAGE = HelpPage(
 SIMULATE_PAGE = HelpPage(
     "simulate",
     "--config FILE --down TARGET [--down TARGET ...]",
-    "predict the failover if an endpoint, site or agent fails",
-    "Show how DNS would change, and how fast, if an endpoint, site or agent failed now. It starts "
+    "predict the failover if a server, site or agent fails",
+    "Show how DNS would change, and how fast, if a server, site or agent failed now. It starts "
     "from the latest state in this instance's journal, and changes nothing.\n\n"
     "Exits with 0 if DNS would not change, and with 2 if it would.",
     ("dnslb simulate --config dnslb.toml --down site:fra",),

@@ -58,6 +58,9 @@ INIT_OWNER_ID_FLAG = _text_option(
 INIT_NOTIFY_FLAG = _repeatable_option(
     "notify", "URL", "send alerts and failovers to this mail, chat or paging service"
 )
+INIT_SERVER_FLAG = _repeatable_option(
+    "server", "HOST", "name the machine that has this host name's addresses after its first label"
+)
 CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
     "owner-id",
     NAME.with_placeholder("ID"),
@@ -77,7 +80,9 @@ CHECK_FLAG = _switch_option("check", "also exit with 1 if there is a critical pr
 APPLY_FLAG = _text_option(
     "apply", "ID", "have the running dnslb apply exactly the plan with this ID"
 )
-DOWN_FLAG = _repeatable_option("down", "TARGET", "what fails: an endpoint, site:NAME or agent:NAME")
+DOWN_FLAG = _repeatable_option(
+    "down", "TARGET", "what fails: a server, an endpoint, site:NAME or agent:NAME"
+)
 SINCE_FLAG = _text_option(
     "since",
     "TIME",

@@ -68,6 +68,7 @@ class AuthoritativeLookup:
         self._zone = zone
         self._servers = servers
         self._client = DnsQueryClient()
+        self._mx_targets: set[str] | None = None
 
     async def _query(self, name: str, rtype: str) -> DnsResponse:
         """Return the first authoritative response to a query.
@@ -116,9 +117,14 @@ class AuthoritativeLookup:
 
     async def is_mx_target(self, name: str) -> bool:
         """Return whether one of the zone's MX records points to ``name``."""
+        if self._mx_targets is None:
+            self._mx_targets = await self._find_mx_targets()
+        return name in self._mx_targets
+
+    async def _find_mx_targets(self) -> set[str]:
         try:
             rrset = (await self._query(self._zone, "MX")).find_rrset(self._zone, MX)
         except DnslbError:
-            return False  # The result is only a hint, so ignore errors.
+            return set()  # The result is only a hint, so ignore errors.
         # The first two bytes of an MX record are its preference.
-        return rrset is not None and name in (decode_name(r[2:]).lower() for r in rrset.rdatas)
+        return {decode_name(rdata[2:]).lower() for rdata in rrset.rdatas} if rrset else set()

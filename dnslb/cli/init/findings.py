@@ -29,6 +29,7 @@ from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult, templa
 from dnslb.model.sanitize_text import to_printable
 
 NAMES_SHOWN_MAX = 10
+SUMMARIES_SHOWN_MAX = 100
 _PORT_REASONS = {
     "given": "",
     "mail": "The port was chosen because an MX record points to this name",
@@ -93,7 +94,14 @@ def print_findings(surveys: Sequence[SurveyedName]) -> None:
 
     Notes appear only in the configuration, beside the keys that they explain.
     """
-    lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in surveys]
+    summaries = [findings_of(surveyed_name)[0] for surveyed_name in surveys]
+    lines = []
+    if len(summaries) > SUMMARIES_SHOWN_MAX:
+        lines.append(
+            f"probed {len(surveys):,} names; the configuration's comments have the results"
+        )
+        summaries = [summary for summary in summaries if summary.level == "warning"]
+    lines += (summary.labelled_text() for summary in summaries)
     details = _group_details(surveys)
     lines += (f.labelled_text(names) for f, names in details.items() if f.level == "warning")
     _print_lines(lines)

@@ -17,13 +17,19 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from dnslb.advice.heartbeat import NO_HEARTBEAT_NOTE
+from dnslb.advice.many_zones import notify_rate_advice
 from dnslb.api.text import join_limited
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import INIT_PAGE
-from dnslb.cli.framework.options import INIT_NOTIFY_FLAG, INIT_OWNER_ID_FLAG, OUTPUT_FILE_FLAG
+from dnslb.cli.framework.options import (
+    INIT_NOTIFY_FLAG,
+    INIT_OWNER_ID_FLAG,
+    INIT_SERVER_FLAG,
+    OUTPUT_FILE_FLAG,
+)
 from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
@@ -34,12 +40,14 @@ from dnslb.cli.init.debian_package import (
 )
 from dnslb.cli.init.findings import describe_findings, print_findings, print_skipped_names
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
+from dnslb.cli.init.named_servers import resolve_servers, server_warnings
 from dnslb.cli.init.notify_table import NotifyArgument, read_notify_arguments, receiver_entries
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
     is_interactive,
     is_port,
     prompt_for_addresses,
+    prompt_for_servers,
 )
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS
 from dnslb.cli.init.render import other_owner_warning, render_config
@@ -63,7 +71,7 @@ from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import is_dir
 
 USAGE = INIT_PAGE.usage
-NAMES_MAX = 100
+NAMES_MAX = 2000
 TEST_STEP = (
     "Once dnslb runs, test the check: stop the application (not its proxy) on one server. "
     "dnslbctl status should show that server as down within a minute."
@@ -85,9 +93,11 @@ def run(argv: Sequence[str]) -> int:
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     receivers = read_notify_arguments(arguments[INIT_NOTIFY_FLAG])
+    server_by_address = run_async(partial(resolve_servers, arguments[INIT_SERVER_FLAG]))
     surveys, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
         surveys = list(map(prompt_for_addresses, surveys))
+        server_by_address = server_by_address or prompt_for_servers(surveys)
     surveys = run_async(partial(probe_names, surveys))
     if is_interactive():
         surveys = list(map(confirm_probe_findings, surveys))
@@ -95,7 +105,15 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError("; ".join(map(describe_findings, surveys)))
     surveys = run_async(partial(choose_service_checks, surveys))
     surveys = link_aliases(surveys)
-    text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, receivers, path)
+    text = _emit_config(
+        surveys,
+        arguments[INIT_OWNER_ID_FLAG],
+        credentials,
+        receivers,
+        path,
+        server_by_address=server_by_address,
+    )
+    _print_to_stderr(*server_warnings(surveys, server_by_address))
     _require_complete_config(surveys)
     exit_code = _run_plan(text, path)
     if receivers:
@@ -105,6 +123,9 @@ def run(argv: Sequence[str]) -> int:
         _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
     else:
         _print_to_stderr(f"warning: {other_owner_warning(owned_survey)}", TEST_STEP)
+    zone_count = len({survey.location.zone for survey in surveys})
+    if advice := notify_rate_advice(surveys[0].location.settings["provider"], zone_count):
+        _print_to_stderr(f"note: {advice}")
     _print_to_stderr(f"note: {NO_HEARTBEAT_NOTE}")
     print_skipped_names(surveys)
     return exit_code
@@ -160,6 +181,8 @@ def _emit_config(
     credentials: Mapping[str, str],
     receivers: Sequence[NotifyArgument],
     path: Path | None,
+    *,
+    server_by_address: Mapping[str, str],
 ) -> str:
     """Write the configuration to ``path`` or standard output, and return its text.
 
@@ -169,7 +192,7 @@ def _emit_config(
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
     surveys, creds = with_credentials_file(surveys, credentials, directory, for_service=for_service)
     entries, url_files = receiver_entries(receivers, directory, for_service=for_service)
-    text = render_config(surveys, owner_id, entries)
+    text = render_config(surveys, owner_id, entries, server_by_address)
     for secret_file in filter(None, (creds, *url_files)):
         save_credentials(secret_file)
     if path is None:

@@ -6,11 +6,15 @@ Without a terminal there are no prompts, and comments in the configuration list 
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from dnslb.api.text import join_limited
+from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings
+from dnslb.cli.init.named_servers import resolve_servers
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import parse_address
@@ -46,6 +50,23 @@ def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
             addresses = tuple(map(parse_address, reply.replace(",", " ").split()))
             return replace(site, records=ExistingRecords(addresses))
         except InvalidValue as error:
+            print(error, file=sys.stderr)
+
+
+def prompt_for_servers(sites: Sequence[SurveyedName]) -> dict[str, str]:
+    """Offer to name the machines, and return the server's name for each of their addresses."""
+    addresses = sorted({address for site in sites for address in site.records.addresses})
+    if len(addresses) < 2:
+        return {}
+    question = (
+        f"Which machines have {join_limited(addresses, 4)}? To drain them by name, enter their "
+        "host names, such as web1.example.org web2.example.org (or press Enter to skip):"
+    )
+    while True:
+        hosts = _prompt(question).replace(",", " ").split()
+        try:
+            return run_async(partial(resolve_servers, hosts))
+        except DnslbError as error:
             print(error, file=sys.stderr)
 
 

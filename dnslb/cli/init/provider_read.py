@@ -4,11 +4,12 @@ see.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import aclosing
 from typing import NamedTuple
 
 from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.pacing import Progress
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -32,19 +33,23 @@ class ProviderNameLookup(NamedTuple):
     """The owner id in the zone's ownership marker, if another dnslb already manages the zone."""
 
 
-async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, ProviderNameLookup]:
+async def read_names(config: Config, names: Collection[str]) -> Mapping[str, ProviderNameLookup]:
     """Return the zone, records and owner of each name. Raises `DnslbError` if one has no zone."""
     async with aclosing(make_provider_bundle(config, Clock(), may_share_state=True)) as bundle:
         names_by_zone: dict[str, list[str]] = {}
+        progress = Progress("finding the provider's zones", len(names))
         for name in names:
             zone = await bundle.provider.find_zone(name)
             if zone is None:
                 next_step = missing_zone_next_step(name, config.provider)
                 raise DnslbError(f"{config.provider_text} has no zone for {name}: {next_step}")
             names_by_zone.setdefault(zone, []).append(name)
+            progress.advance()
+        progress = Progress("reading the provider's zones", len(names))
         lookups_by_name: dict[str, ProviderNameLookup] = {}
         for zone, zone_names in names_by_zone.items():
             lookups_by_name |= await _read_zone(bundle, zone, zone_names)
+            progress.advance(len(zone_names))
         return lookups_by_name
 
 

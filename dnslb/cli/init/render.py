@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from dnslb.api.text import join_limited
 from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_finding
 from dnslb.cli.init.hosted_services import HostedDnsService
+from dnslb.cli.init.named_servers import Members, group_endpoints
 from dnslb.cli.init.notify_table import ReceiverEntry
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
@@ -29,11 +30,12 @@ def render_config(
     sites: Sequence[SurveyedName],
     owner_id: str | None = None,
     receivers: Sequence[ReceiverEntry] = (),
+    server_by_address: Mapping[str, str] = {},
 ) -> str:
     """Return the TOML configuration for the surveyed DNS names in ``sites``.
 
     ``owner_id`` is the owner id that the operator chose, if any. ``receivers`` are the entries of
-    ``to`` in ``[notify]``.
+    ``to`` in ``[notify]``. ``server_by_address`` has the servers that the operator has named.
     """
     locations = [site.location for site in sites]
     location = locations[0]
@@ -57,7 +59,8 @@ def render_config(
         pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
         command = f"pip install {pip_args} {location.service.requirement}"
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(locations)]
-    lines += ["", *_notify_lines(receivers), "", "[lb]"]
+    groups = group_endpoints(sites, server_by_address)
+    lines += ["", *_notify_lines(receivers), "", *_server_lines(groups.members_by_group), "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
         lines += _comment(_ttl_note(ttl, location.service))
     names_by_finding = names_by_shared_finding(sites)
@@ -65,8 +68,21 @@ def render_config(
         lines += [*_comment(finding.labelled_text(names)), ""]
     # In TOML, the plain keys of [lb] must precede its tables.
     for site in sorted(sites, key=lambda site: bool(_lb_settings(site))):
-        lines += _loadbalancer_lines(site, names_by_finding)
+        endpoints = groups.endpoints_by_name.get(site.name) or _endpoints(site)
+        lines += _loadbalancer_lines(site, endpoints, names_by_finding)
     return "\n".join([*lines, ""])
+
+
+def _server_lines(members_by_group: Mapping[str, Members]) -> Iterator[str]:
+    """Yield the ``[servers]`` tables, or without any an example in comments."""
+    if not members_by_group:
+        yield '# [servers.web]  # then list "web" as an endpoint; see docs/guides/servers.md'
+        yield '# web1 = ["IPV4-ADDRESS", "IPV6-ADDRESS"]'
+        yield ""
+    for group, members in members_by_group.items():
+        yield f"[servers.{group}]"
+        yield from (f"{server} = {toml_value(endpoints)}" for server, endpoints in members)
+        yield ""
 
 
 def _notify_lines(receivers: Sequence[ReceiverEntry]) -> list[str]:
@@ -143,14 +159,16 @@ def _check_settings(site: SurveyedName) -> dict[str, object]:
     return settings | (site.web.settings if site.web else {})
 
 
-def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list[str]:
+def _loadbalancer_lines(
+    site: SurveyedName, endpoints: Sequence[str], shared: Collection[Finding]
+) -> list[str]:
     findings = [finding.labelled_text() for finding in findings_of(site) if finding not in shared]
     comment_lines = [line for text in findings for line in _comment(text)]
     if site.records.cname and site.target is None:
         return comment_lines
     name = toml_value(site.name)
     settings = _lb_settings(site)
-    endpoints_toml = toml_value(_endpoints(site) or ["ADDRESS", "ADDRESS"])
+    endpoints_toml = toml_value(endpoints or ["ADDRESS", "ADDRESS"])
     lines = [f"{name} = {endpoints_toml}"]
     if settings:
         comment_lines.insert(0, "")
@@ -168,7 +186,4 @@ def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list
 def _endpoints(site: SurveyedName) -> Sequence[str]:
     if site.target is not None:
         return [site.target.url]
-    addresses = site.records.addresses
-    if site.port:
-        return [site.service_check.url(address, site.port) for address in addresses]
-    return addresses
+    return [site.endpoint_for(address) for address in site.records.addresses]

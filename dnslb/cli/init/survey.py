@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Literal, NamedTuple
 
 import trio
@@ -15,6 +17,7 @@ from dnslb.cli.init.cloudflare_route53_settings import (
 )
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
+from dnslb.cli.init.pacing import ProbeSlots, Progress
 from dnslb.cli.init.probes.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.probes.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
 from dnslb.cli.init.probes.service_probe import choose_check, responds_to_dns
@@ -29,6 +32,8 @@ from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 
 LOOKUP_TIMEOUT_S = 60.0
+"""The time for looking up each hundred names."""
+LOOKUPS_AT_ONCE_MAX = 10
 SMTP_PORT = 25
 
 
@@ -78,6 +83,10 @@ class SurveyedName:
         """The check for ``port``, guessed from its number if the servers were not probed."""
         return self.service or check_for_port(self.port)
 
+    def endpoint_for(self, address: str) -> str:
+        """Return one of the name's addresses as the configuration lists it."""
+        return self.service_check.url(address, self.port) if self.port else address
+
     @property
     def has_endpoints(self) -> bool:
         return bool(self.records.addresses) or self.target is not None
@@ -104,12 +113,17 @@ async def look_up_names(
     fails, or if the names need different providers.
     """
     locations: dict[str, ZoneLocation] = {}
+    limiter = trio.CapacityLimiter(LOOKUPS_AT_ONCE_MAX)
+    zone_progress = Progress("finding the zones", len(requests))
+    timeout_s = LOOKUP_TIMEOUT_S * math.ceil(len(requests) / 100)
 
     async def store_location(name: str) -> None:
-        location = None if chosen_provider else await locate_native_zone(name, overrides)
-        locations[name] = location or await find_location(name, local_servers, chosen_provider)
+        async with limiter:
+            location = None if chosen_provider else await locate_native_zone(name, overrides)
+            locations[name] = location or await find_location(name, local_servers, chosen_provider)
+        zone_progress.advance()
 
-    with trio.move_on_after(LOOKUP_TIMEOUT_S):
+    with trio.move_on_after(timeout_s):
         async with trio.open_nursery() as nursery:
             for request in requests:
                 nursery.start_soon(store_location, request.name)
@@ -118,10 +132,12 @@ async def look_up_names(
             locations |= await connect_native_provider(locations, overrides)
         names_by_zone = group_by(locations, lambda n: (locations[n].zone, locations[n].file))
         sites_by_name: dict[str, SurveyedName] = {}
+        record_progress = Progress("reading the records", len(requests))
         for names in names_by_zone.values():
             sites_by_name |= await _read_zone_records(locations[names[0]], names)
+            record_progress.advance(len(names))
         return [replace(sites_by_name[req.name], port=req.port, path=req.path) for req in requests]
-    raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_TIMEOUT_S:g} s")
+    raise DnslbError(f"looking up the zones and records timed out after {timeout_s:g} s")
 
 
 def _check_single_provider(locations: Sequence[ZoneLocation]) -> None:
@@ -151,12 +167,13 @@ async def _read_zone_records(
             # DNS queries then; `dnslb plan` reports the rejection later.
             if location.service is None or location.service.provider in NATIVE_SERVICES:
                 raise
+    lookup_in = cache(lambda zone: AuthoritativeLookup(zone, location.servers))
+    progress = Progress("querying the name servers", len(names))
     for name in names:
-        dns_lookup = AuthoritativeLookup(
-            sites[name].location.zone if name in sites else location.zone, location.servers
-        )
+        dns_lookup = lookup_in(sites[name].location.zone if name in sites else location.zone)
         site = sites.get(name) or SurveyedName(name, location, await dns_lookup.find_records(name))
         sites[name] = replace(site, receives_mail=await dns_lookup.is_mx_target(name))
+        progress.advance()
     return sites
 
 
@@ -170,7 +187,25 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
             names_by_address.setdefault(address, []).append(site.name)
     prober = WebProber(names_by_address)
     await prober.load_ca_certificates()
-    return await gather(sites, lambda site: _probe_name(site, prober))
+    return await _probe_each(sites, "probing the servers", lambda site: _probe_name(site, prober))
+
+
+async def _probe_each(
+    sites: Sequence[SurveyedName],
+    stage: str,
+    probe: Callable[[SurveyedName], Awaitable[SurveyedName]],
+) -> list[SurveyedName]:
+    """Run ``probe`` on all names, but only on a few of each server's at a time."""
+    slots = ProbeSlots()
+    progress = Progress(stage, len(sites))
+
+    async def probe_in_turn(site: SurveyedName) -> SurveyedName:
+        async with slots.reserve(site.records.addresses or [site.records.cname]):
+            result = await probe(site)
+        progress.advance()
+        return result
+
+    return await gather(sites, probe_in_turn)
 
 
 async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
@@ -205,20 +240,17 @@ async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedN
     """Choose a health check for each name that was given with a port, and return all names with
     their checks.
     """
-    updated_sites = list(sites)
     prober = WebProber({})
     if any(site.port for site in sites):
         await prober.load_ca_certificates()
 
-    async def choose_for_site(index: int, site: SurveyedName) -> None:
+    async def choose_for_site(site: SurveyedName) -> SurveyedName:
+        if not (site.port and site.records.addresses):
+            return site
         check = await choose_check(site.name, site.records.addresses, site.port, site.path, prober)
-        updated_sites[index] = replace(site, service=check)
+        return replace(site, service=check)
 
-    async with trio.open_nursery() as nursery:
-        for index, site in enumerate(sites):
-            if site.port and site.records.addresses:
-                nursery.start_soon(choose_for_site, index, site)
-    return updated_sites
+    return await _probe_each(sites, "choosing service checks", choose_for_site)
 
 
 def link_aliases(surveys: Sequence[SurveyedName]) -> list[SurveyedName]:

@@ -60,8 +60,8 @@ IP_A, IP_B = "192.0.2.1", "192.0.2.2"
         ),
         (["www.example.org", "-o", "."], ". already exists; refusing to overwrite it"),
         (
-            [f"n{i}.example.org" for i in range(101)],
-            "at most 100 names at once, but 101 were given",
+            [f"n{i}.example.org" for i in range(2001)],
+            "at most 2000 names at once, but 2001 were given",
         ),
     ],
 )

@@ -35,6 +35,8 @@ www A 192.0.2.1
 www A 192.0.2.2
 api 300 A 192.0.2.1
 mail A 192.0.2.3
+web1 A 192.0.2.1
+web1 AAAA 2001:db8::1
 old CNAME www
 """
 UPDATE_POLICY = (
@@ -190,6 +192,22 @@ def test_init_generates_configuration_for_a_dynamic_zone(
             },
         },
     }
+    assert "nothing would change" in result.stderr
+    assert result.returncode == 0
+
+
+def test_server_flag_names_the_published_addresses_without_changing_dns(
+    sites: tuple[InitTestHost, InitTestHost],
+) -> None:
+    site, _ = sites
+    site.start_named(UPDATE_POLICY)
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
+    result = site.run_init("--server", "web1.example.org", "www.example.org", "api.example.org")
+    config = parse_config(result)
+    assert config["servers"] == {"web": {"web1": ["192.0.2.1"]}}
+    assert config["lb"] == {"www.example.org": ["web", "192.0.2.2"], "api.example.org": ["web"]}
+    assert "omits 2001:db8::1 of web1" in result.stderr
+    assert "no server's host name resolves to 192.0.2.2" in result.stderr
     assert "nothing would change" in result.stderr
     assert result.returncode == 0
 

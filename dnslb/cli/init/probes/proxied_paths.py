@@ -12,6 +12,7 @@ import glob
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -186,7 +187,7 @@ def read_local_proxy(host: str, proc_dir: Path = processes.PROC_DIR) -> ProxyCon
                 for name in config_args or server.default_config_paths:
                     if (text := _read_configuration(process_dir, name)) not in seen_configs:
                         seen_configs.add(text)
-                        sites += server.parse_sites(text)
+                        sites += _parse_once(server.parse_sites, text)
     host_pattern = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
     matching_sites = [site for site in sites if host_pattern.search(site.hostnames_text)]
     sites = matching_sites or sites
@@ -202,6 +203,12 @@ def read_local_proxy(host: str, proc_dir: Path = processes.PROC_DIR) -> ProxyCon
         hides_errors=bool(_MASKED_502_PATTERN.search(text)),
         may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE_RE.search(text)),
     )
+
+
+@lru_cache(maxsize=8)
+def _parse_once(parse_sites: Callable[[str], Iterable[_Site]], text: str) -> tuple[_Site, ...]:
+    """Parse a configuration once, although each of its thousands of sites may be probed."""
+    return tuple(parse_sites(text))
 
 
 def unchecked_paths(routes: Mapping[str, str], checked_paths: Iterable[str]) -> tuple[str, ...]:

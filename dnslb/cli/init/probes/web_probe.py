@@ -108,6 +108,9 @@ class WebProber:
         self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
         # One lock per server, so that the searches for its names do not all hit it at once.
         self._locks_by_server: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+        # By address and port: the latest request's timeout, and whether connecting times out too.
+        self._timeouts: dict[str, Reason] = {}
+        self._is_unreachable: dict[str, bool] = {}
 
     async def load_ca_certificates(self) -> None:
         """Load this machine's trusted CA certificates."""
@@ -259,8 +262,26 @@ class WebProber:
 
     async def _run_check(self, endpoint: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._names_by_address[endpoint.address])
+        monitor = endpoint.monitor
         async with self._limiter:
-            return (await check_once(endpoint.monitor, context)).failure
+            # Otherwise, each of thousands of names would wait for the same firewall or failed host.
+            timeout = self._timeouts.get(monitor.host_port)
+            if timeout is not None and await self._drops_connections(monitor):
+                return timeout
+            failure = (await check_once(monitor, context)).failure
+        if failure is not None and failure.kind == "timeout":
+            self._timeouts[monitor.host_port] = failure
+        else:
+            self._is_unreachable[monitor.host_port] = False
+        return failure
+
+    async def _drops_connections(self, monitor: Monitor) -> bool:
+        """Return whether a port has never responded, not even to a plain connection attempt."""
+        if monitor.host_port not in self._is_unreachable:
+            with trio.move_on_after(PORT_S_MAX) as scope:
+                await check_tcp(Monitor("tcp", monitor.host, monitor.port))
+            self._is_unreachable.setdefault(monitor.host_port, scope.cancelled_caught)
+        return self._is_unreachable[monitor.host_port]
 
     async def _find_default_page_hosts(
         self, endpoints: Sequence[Endpoint], detections: Sequence[DetectionResult], check: AutoCheck
