@@ -21,6 +21,8 @@ class CommandOutcome(NamedTuple):
     addresses: tuple[str, ...] = ()
     replacement: str = ""
     """A note on the earlier override that the command replaces; "" if it needs none."""
+    refusal: str = ""
+    """The error that the command would get as it is, also for lack of ``--yes``; otherwise ""."""
 
 
 class NameOutcome(NamedTuple):

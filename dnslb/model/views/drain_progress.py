@@ -1,10 +1,10 @@
-"""How far the drain of one address has come, and which addresses are drained."""
+"""Whether a drain can be judged yet, how far it has come, and which addresses are drained."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from dnslb.model.views.status import EndpointView
+from dnslb.model.views.status import EndpointView, Status
 
 
 class DrainProgress(NamedTuple):
@@ -23,3 +23,14 @@ class DrainProgress(NamedTuple):
 def is_drained(view: EndpointView) -> bool:
     """Return whether an operator or a cordon drains the endpoint, alone or with its site."""
     return view.override is not None and view.override.kind == "drain"
+
+
+def has_first_results(status: Status, selector: str) -> bool:
+    """Return whether no name that ``selector`` may select still awaits its first check results."""
+    new_views = (view for view in status.loadbalancers.values() if view.awaits_new_addresses)
+    is_selected = any(
+        endpoint_view.matches_selector(selector)
+        for view in new_views
+        for endpoint_view in view.endpoints
+    )
+    return status.gate is None and not is_selected
