@@ -1,8 +1,8 @@
 """An installation like a real one, in a network namespace of its own, without any route.
 
 It has three web servers, names with bare addresses, name servers, a resolver, two receivers, and
-one instance of dnslb or a Raft cluster. All timings are dnslb's defaults, except the TTL and Raft's
-profile.
+one instance of dnslb or a Raft cluster. docs/internals/testing.md lists every setting that differs
+from a default.
 """
 
 from __future__ import annotations
@@ -20,14 +20,21 @@ import tomli_w
 import trustme
 
 from dnslbctl.client import Client, Failed
+from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.daemons import run_dnslbctl
 from tests.system.faults.network import Network, require_namespaces
 from tests.system.harness import DAEMON_COMMAND
-from tests.system.ports import HOST
+from tests.system.ports import HOST, free_port
 from tests.system.raft.harness import MemberHost
-from tests.system.reference.name_servers import NAME_SERVER_ADDRESSES, PRIMARY, ZONE, NameServers
+from tests.system.reference.name_servers import (
+    MANY_ZONES_OPTIONS,
+    NAME_SERVER_ADDRESSES,
+    PRIMARY,
+    ZONE,
+    NameServers,
+)
 from tests.system.reference.web_server import SERVER_NUMBERS, WebServer, addresses_of_server
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.waiting import wait_for
@@ -59,7 +66,8 @@ class ReferenceInstallation:
     """Runs everything but dnslb until ``stack`` is closed; `start` adds dnslb.
 
     Of the ``name_count`` names, ``standby_count`` have the first server as their primary and the
-    second as their standby. The others use all three servers.
+    second as their standby. The others use all three servers. ``agent_count`` standalone agents
+    vote beside the members. ``bind_options`` default to those that the manual recommends.
     """
 
     def __init__(
@@ -70,8 +78,12 @@ class ReferenceInstallation:
         name_count: int = 10,
         standby_count: int = 3,
         member_count: int = 1,
+        agent_count: int = 0,
         ttl_s: int = 10,
         has_ipv6: bool = True,
+        has_application: bool = False,
+        zone_per_name: bool = False,
+        bind_options: str | None = None,
         daemon_command: Sequence[str] = DAEMON_COMMAND,
     ) -> None:
         self.directory = directory
@@ -87,11 +99,27 @@ class ReferenceInstallation:
         self.netns = network.add_isolated_host(*web_addresses, *NAME_SERVER_ADDRESSES)
         self.ca_file = directory / "ca.pem"
         certificate = _issue_certificate(self.ca_file)
-        self.servers = [WebServer(directory, n, self.netns, certificate) for n in SERVER_NUMBERS]
-        for server in self.servers:
+        self.servers: list[WebServer] = []
+        for number in SERVER_NUMBERS:
+            server = WebServer(
+                directory, number, self.netns, certificate, has_application=has_application
+            )
             stack.callback(server.stop)
-            server.start()
-        self.dns = NameServers(directory, self.netns, stack, records=self._records(), ttl_s=ttl_s)
+            self.servers.append(server)
+
+        records_by_zone = {name: self._records(name) for name in self.names}
+        if not zone_per_name:
+            records_by_zone = {ZONE: "".join(records_by_zone.values())}
+        if bind_options is None:
+            bind_options = MANY_ZONES_OPTIONS if zone_per_name else ""
+        self.dns = NameServers(
+            directory,
+            self.netns,
+            stack,
+            records_by_zone=records_by_zone,
+            ttl_s=ttl_s,
+            options=bind_options,
+        )
 
         self.inside = self._write_inside_script()
         """A program that runs its arguments with the installation's network, resolver and CA."""
@@ -100,7 +128,12 @@ class ReferenceInstallation:
         self.config = self._common_config()
         """The settings that all members share. `start` and `write_configs` apply changes."""
         self.members = [MemberHost(directory, f"m{i + 1}", self.netns) for i in range(member_count)]
-        for member in self.members:
+        self.agents = [MemberHost(directory, f"a{i + 1}", self.netns) for i in range(agent_count)]
+        self._agent_authority = Authority(directory / "pki")
+        self._agent_listener_by_member = {m.name: f"{HOST}:{free_port()}" for m in self.members}
+        if self.agents:
+            self.config |= self._config_for_agents()
+        for member in self.members + self.agents:
             stack.callback(self.stop_member, member, signal.SIGKILL)
 
     def usual_addresses(self, name: str) -> list[str]:
@@ -112,10 +145,9 @@ class ReferenceInstallation:
     def _addresses_of(self, server: WebServer) -> list[str]:
         return list(server.addresses) if self._has_ipv6 else [server.ipv4]
 
-    def _records(self) -> str:
+    def _records(self, name: str) -> str:
         return "".join(
             f"{name}. {'AAAA' if ':' in address else 'A'} {address}\n"
-            for name in self.names
             for address in self.usual_addresses(name)
         )
 
@@ -151,6 +183,15 @@ class ReferenceInstallation:
             "lb": {name: self._lb_table(name) for name in self.names},
         }
 
+    def _config_for_agents(self) -> dict[str, Any]:
+        files = self._agent_authority.issue(HOST, name="members")
+        return {
+            "agents": [voter.name for voter in self.members + self.agents],
+            "healthd-ca": str(files.ca),
+            "healthd-crt": str(files.cert),
+            "healthd-key": str(files.key),
+        }
+
     def _lb_table(self, name: str) -> dict[str, Any]:
         endpoints: list[Any] = self.usual_addresses(name)
         if name in self.standby_names:
@@ -170,6 +211,8 @@ class ReferenceInstallation:
                 "control-socket": str(member.socket),
                 "port": member.metrics_port,
             }
+            if self.agents:
+                config["healthd-listen"] = self._agent_listener_by_member[member.name]
             if len(self.members) == 1:
                 config |= {"election": "singleton", "state-dir": str(state_dir)}
             else:
@@ -183,19 +226,27 @@ class ReferenceInstallation:
             self.config_file(member).write_text(tomli_w.dumps(config | self.config))
 
     def start(self) -> None:
-        """Write the configuration and start all members, without waiting for them."""
+        """Write the configuration and start all members and agents, without waiting for them."""
         self.write_configs()
-        for member in self.members:
+        for member in self.members + self.agents:
             self.start_member(member)
 
     def start_member(self, member: MemberHost) -> None:
-        """Start a member, or restart it if it runs."""
+        """Start a member or an agent, or restart it if it runs."""
         self.stop_member(member)
-        command = [self.inside, *self.daemon_command, "run", "--config", self.config_file(member)]
+        command = [self.inside, *self.daemon_command, *self._arguments_of(member)]
         with member.log_file.open("ab") as log:
             member.process = subprocess.Popen(
                 command, cwd=self.directory, stdin=subprocess.DEVNULL, stderr=log
             )
+
+    def _arguments_of(self, member: MemberHost) -> list[str]:
+        if member in self.members:
+            return ["run", "--config", str(self.config_file(member))]
+        files = self._agent_authority.issue(f"{member.name}.agents.test", common_name=member.name)
+        tls_flags = [f"--ca={files.ca}", f"--crt={files.cert}", f"--key={files.key}"]
+        upstreams = [f"--upstream=https://{a}" for a in self._agent_listener_by_member.values()]
+        return ["agent", f"--name={member.name}", *upstreams, *tls_flags]
 
     def stop_member(self, member: MemberHost, signum: int = signal.SIGTERM) -> None:
         if member.process is not None:
@@ -223,7 +274,7 @@ class ReferenceInstallation:
         return match and match[1]
 
     def wait(self, condition: Callable[[], object], timeout_s: float = WAIT_TIMEOUT_S) -> None:
-        wait_for(lambda: self.members, lambda: bool(condition()), timeout_s)
+        wait_for(lambda: self.members + self.agents, lambda: bool(condition()), timeout_s)
 
     def wait_until_healthy(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         self.wait(lambda: all(self.headline(m) == "HEALTHY" for m in self.members), timeout_s)

@@ -100,11 +100,11 @@ def primary_is_drained_by_its_ipv4_address(site, observer, views):
 
 def servers_lose_ipv4(site, observer, views):
     primary, standby, _ = site.servers
-    primary.start(has_ipv4=False)
+    primary.restart_nginx(has_ipv4=False)
     observer.wait_until_clients_work()
     views.assert_agreement(primary.ipv4)
     assert site.pager.messages == []
-    standby.start(has_ipv4=False)
+    standby.restart_nginx(has_ipv4=False)
     observer.wait_until_judged()
     views.assert_agreement(primary.ipv4, standby.ipv4, severity="critical", kind="family-down")
 

@@ -7,6 +7,8 @@ from pathlib import Path
 
 from tests.doubles.nginx import running_nginx
 from tests.system.faults.network import NetNamespace
+from tests.system.ports import HOST
+from tests.system.reference.application import STARTUP_S, Application
 
 SERVER_NUMBERS = (1, 2, 3)
 _PERCENTILES = range(10, 101, 10)
@@ -18,21 +20,44 @@ def addresses_of_server(number: int) -> tuple[str, str]:
 
 
 class WebServer:
-    """One server. ``certificate`` is a file with the key and the chain."""
+    """One server, which runs until `stop`. ``certificate`` is a file with the key and the chain.
 
-    def __init__(self, parent: Path, number: int, netns: NetNamespace, certificate: Path) -> None:
+    Without an application, nginx itself responds at once.
+    """
+
+    def __init__(
+        self,
+        parent: Path,
+        number: int,
+        netns: NetNamespace,
+        certificate: Path,
+        *,
+        has_application: bool,
+    ) -> None:
         self.name = f"web{number}"
         self.addresses = addresses_of_server(number)
         self.ipv4, self.ipv6 = self.addresses
         self.directory = parent / self.name
+        self.application = Application(netns) if has_application else None
         self._netns = netns
         self._certificate = certificate
         self._nginx = ExitStack()
         self.directory.mkdir()
+        self.start(startup_s=0)
 
-    def start(self, *, has_ipv4: bool = True) -> None:
-        """Start nginx, or restart it if it runs."""
+    def start(self, startup_s: float = STARTUP_S) -> None:
+        """Boot or reboot the server. Its application returns 502 for the first ``startup_s``."""
         self.stop()
+        if self.application:
+            self.application.start(startup_s)
+        self.restart_nginx()
+
+    def restart_nginx(self, *, has_ipv4: bool = True) -> None:
+        """Restart nginx, while the application keeps running."""
+        self._nginx.close()
+        content = f'return 200 "$host on {self.name} at $msec\\n";'
+        if self.application:
+            content = f"location / {{ proxy_pass http://{HOST}:{self.application.port}; }}"
         hosts = [f"[{self.ipv6}]"]
         if has_ipv4:
             hosts.append(self.ipv4)
@@ -49,13 +74,15 @@ class WebServer:
                 ssl_certificate {self._certificate};
                 ssl_certificate_key {self._certificate};
                 if (-f {self.directory}/fails-$percentile) {{ return 502; }}
-                return 200 "$host on {self.name} at $msec\\n";
+                {content}
             }}"""
         self._nginx.enter_context(running_nginx(self.directory, http_block, self._netns))
 
     def stop(self) -> None:
-        """Kill nginx, as in a crash."""
+        """Kill nginx and the application, as in a crash."""
         self._nginx.close()
+        if self.application:
+            self.application.stop()
 
     def fail_requests(self, percent: int) -> None:
         """Respond to this share of the requests with 502, and keep the connections open."""

@@ -76,7 +76,8 @@ class Named:
         directory.mkdir(parents=True, exist_ok=True)
         self._log = directory / "log"
         for zone in zones:
-            self._zone_file(zone).write_text(zone.header + zone.records)
+            if zone_text := zone.header + zone.records:  # A secondary needs no file.
+                self._zone_file(zone).write_text(zone_text)
         options = (
             f'directory "{directory}"; pid-file "{directory}/pid"; recursion no; notify no;'
             " empty-zones-enable no;"

@@ -43,7 +43,7 @@ def running_ecs_unbound(directory: Path, zone: str, server_port: int) -> Iterato
 @contextlib.contextmanager
 def running_caching_unbound(directory: Path, zone: str, server: NetNamespace) -> Iterator[None]:
     """Run Unbound on port 53 of the ``server``'s namespace. It follows the zone's delegations."""
-    settings = ['module-config: "iterator"']
+    settings = ['module-config: "iterator"', "qname-minimisation: yes"]
     with _running_unbound(directory, zone, 53, settings, no_cache="no", server=server):
         yield
 
