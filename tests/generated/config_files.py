@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.generated import declarations, receiver
+from tests.generated import declarations, named_servers, receiver
 from tests.generated.ground_truth import Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import (
     ANCHOR_SERVER,
@@ -137,14 +137,34 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
 
 def _render_load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
     text = "" if truth.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
+    groups = [named_servers.inventory(truth.scenario)] if truth.scenario.names_servers else []
     for fqdn, balancer in truth.balancers_by_name.items():
         if not balancer.name.is_discovered:
             settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
+            if balancer.name.source in ("static", "table"):
+                settings["endpoints"] = _grouped_endpoints(truth.scenario, balancer, groups)
             text += f'[lb."{fqdn}"]\n{_render_toml(settings)}'
     for domain, names in truth.scenario.names_by_domain.items():
         settings = declarations.discover_table_settings(truth.scenario, domain, directory)
         text += f'[discover."{domain}"]\n{_render_toml(settings | _policy_settings(names[0]))}'
+    for index, group in enumerate(groups):
+        text += f"[servers.group{index}]\n{_render_toml(group)}" if group else ""
     return text
+
+
+def _grouped_endpoints(
+    scenario: Scenario, balancer: Balancer, groups: list[dict[str, list[object]]]
+) -> list[object]:
+    """Return a name's endpoints with a group for the named ones, which is added if it is new."""
+    group: dict[str, list[object]] = {}
+    for entry, endpoint in zip(balancer.listed_entries, _listed_endpoints(balancer), strict=True):
+        group.setdefault(named_servers.machine_name(scenario, entry.server), []).append(endpoint)
+    unnamed = group.pop("", [])
+    if not group:
+        return unnamed
+    if group not in groups:
+        groups.append(group)
+    return [f"group{groups.index(group)}", *unnamed]
 
 
 def _policy_settings(name: Name) -> dict[str, object]:

@@ -83,7 +83,7 @@ class DrainOracle:
         return [
             entry
             for entry in balancer.entries_by_server.values()
-            if not override.covers(balancer, entry)
+            if not any(part.covers(balancer, entry) for part in override.parts)
         ]
 
     def _count_alternatives(self, balancer: Balancer, override: Override, cutoff_at: float) -> int:
@@ -228,7 +228,7 @@ class DrainOracle:
         covered_pairs = [
             (copy, entry)
             for copy, entry in copy_entry_pairs
-            if override.covers(copy.balancer, entry)
+            if any(part.covers(copy.balancer, entry) for part in override.parts)
         ]
         values = {entry.value for _, entry in covered_pairs} if override.covers_all_names else ()
         return (
@@ -253,7 +253,7 @@ class DrainOracle:
                 )
                 or takeover_s + write_s > DRAIN_WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
                 or self._longest_ttl_by_copy.get(copy, 0) > SHORT_TTL_S
-                or truth.override_of(balancer, entry) is not override
+                or truth.override_of(balancer, entry) not in override.parts
                 or self._count_alternatives(balancer, override, now) < copy.name.min_published
             )
 

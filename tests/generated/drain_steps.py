@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from tests.generated import config_files
+from tests.generated import config_files, named_servers
 from tests.generated.drain_oracle import DRAIN_WAIT_TIMEOUT_S, DrainOracle, DrainWait
 from tests.generated.expectations import SOURCE_LAG_S
 from tests.generated.ground_truth import Balancer, ServerEntry
@@ -78,7 +78,27 @@ class DrainSteps:
                 # Only the drain of a whole address also covers what dnslb discovers later.
                 await self._wait_until_discovered(step.server)
             if entry.is_listed or not (step.select or step.how == "force-up"):
-                await self._issue_override(self._build_override(step, balancer, entry))
+                override = self._build_machine_override(step, entry)
+                await self._issue_override(override or self._build_override(step, balancer, entry))
+
+    def _build_machine_override(self, step: Step, entry: ServerEntry) -> Override | None:
+        """Return a command by name, if dnslb knows all addresses and none has an override yet."""
+        scenario = self._truth.scenario
+        if step.select or entry.value != scenario.address(entry.server):
+            return None
+        name = named_servers.machine_name(scenario, entry.server)
+        parts: list[Override] = []
+        for server in named_servers.machine_servers(scenario, entry.server):
+            address = scenario.address(server)
+            pairs = [pair for pair in self._entries_for_server(server) if pair[1].value == address]
+            is_known = all(
+                e.is_listed and self.discovery_deadline(b, e) <= self._truth.now() for b, e in pairs
+            )
+            if not (pairs and is_known) or address in self._truth.overrides_by_target:
+                return None
+            revisions = {b.name.fqdn: e.check_revision for b, e in pairs}
+            parts.append(Override(step.how, address, name, "", revisions, machine=parts))
+        return next(iter(parts), None)
 
     def _build_override(self, step: Step, balancer: Balancer, entry: ServerEntry) -> Override:
         subject = target = _override_target(step, entry)
@@ -108,18 +128,21 @@ class DrainSteps:
     async def _issue_override(self, override: Override) -> None:
         no_match = f"no endpoint in {override.lb} matches" if override.lb else "no endpoint matches"
         allowed_errors = () if override.revisions_by_fqdn else (no_match,)
-        if self.oracle.may_refuse(override):
+        if any(map(self.oracle.may_refuse, override.parts)):
             allowed_errors += ("would leave", "min-published", "may return to DNS")
-        must_refuse = self.oracle.must_refuse(override)
-        self._truth.set_override(override.target, override)
+        must_refuse = any(map(self.oracle.must_refuse, override.parts))
+        for part in override.parts:
+            self._truth.set_override(part.target, part)
         lb_kwargs = {"lb": override.lb} if override.lb else {}
         if not await self._runner.command(
             override.kind, override.subject, allowed_errors=allowed_errors, **lb_kwargs
         ):
-            self._truth.set_override(override.target, None)
+            for part in override.parts:
+                self._truth.set_override(part.target, None)
         elif must_refuse:
             raise Violation("command", f"{override.subject} was drained as the last healthy one")
-        override.acknowledged_at = self._truth.now()
+        for part in override.parts:
+            part.acknowledged_at = self._truth.now()
 
     async def clear(self, step: Step) -> None:
         if (
@@ -138,9 +161,10 @@ class DrainSteps:
 
     async def _clear_override(self, override: Override) -> None:
         """Clear an override with the words that set it, even if its check is gone."""
-        for other_override in self._truth.overrides_by_target.values():
-            other_override.note_clear(override)
-        self._truth.set_override(override.target, None)
+        for part in override.parts:
+            for other_override in self._truth.overrides_by_target.values():
+                other_override.note_clear(part)
+            self._truth.set_override(part.target, None)
         lb_kwargs = {"lb": override.lb} if override.lb else {}
         await self._runner.command("clear", override.subject, **lb_kwargs)
 
@@ -151,7 +175,7 @@ class DrainSteps:
                     await self.clear(Step("clear", server, fqdn))
         if not self._truth.overrides_by_target or not await self._runner.wait_until_ready():
             return
-        for override in list(self._truth.overrides_by_target.values()):
+        while override := next(iter(self._truth.overrides_by_target.values()), None):
             await self._clear_override(override)
         await self.await_drain(step)
         await self._runner.tick()

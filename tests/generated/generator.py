@@ -113,6 +113,9 @@ LEFTOVER_WEIGHTS = {
 
 def generate_scenario(seed: int) -> Scenario:
     scenario = _with_receiver_fault(_ScenarioGenerator(seed).make_scenario())
+    has_override = any(step.action == "override" and not step.select for step in scenario.steps)
+    if random.Random(f"machines {seed}").random() < (0.6 if has_override else 0.25):
+        scenario = replace(scenario, names_servers=True)
     return replace(scenario, warns_below=random.Random(f"warnings {seed}").random() < 1 / 3)
 
 

@@ -19,7 +19,7 @@ class Override:
     target: str
     """The address or CNAME target, or ``site:NAME``."""
     subject: str
-    """What the operator typed: the target, a URL or a port."""
+    """What the operator typed: the target, a machine's name, a URL or a port."""
     lb: str
     revisions_by_fqdn: dict[str, int]
     """The `ServerEntry.check_revision` at each name where an endpoint was certainly selected."""
@@ -32,6 +32,13 @@ class Override:
     """For a site, every address that it has had since the command."""
     unlabelled: set[tuple[str, str]] = field(default_factory=set)
     """Each name that had one of those outside the site from the start, with that address."""
+    machine: list[Override] = field(default_factory=list, repr=False)
+    """If the command named a machine, one override for each of its addresses, including this."""
+
+    @property
+    def parts(self) -> list[Override]:
+        """All overrides of the command, which are accepted, refused and cleared together."""
+        return self.machine or [self]
 
     @property
     def is_site(self) -> bool:
@@ -40,7 +47,7 @@ class Override:
     @property
     def covers_all_names(self) -> bool:
         """Whether neither a URL, a port nor ``--lb`` limits the names."""
-        return self.subject == self.target and not self.lb
+        return (self.subject == self.target or bool(self.machine)) and not self.lb
 
     def is_in_site(self, entry: ServerEntry) -> bool:
         return entry.is_listed and self.target == f"site:{entry.site}"

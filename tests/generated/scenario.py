@@ -159,6 +159,8 @@ class Scenario(_CompactRepr):
     """Whether any failure raises a warning."""
     awaits_resolution: bool = False
     """Whether the run goes on until all pages have resolved, which often doubles its cost."""
+    names_servers: bool = False
+    """Whether the file has [servers] tables, and the operator drains machines by name."""
 
     @property
     def is_calm(self) -> bool:
