@@ -288,3 +288,35 @@ def test_wait_for_a_server_without_https_pages_nobody() -> None:
         report_first_server(sim, REFUSED_MESSAGE, "200", seconds=1)
         assert not alerts(sim)
         assert sim.dns(WWW) == (A, B, C)
+
+
+def report_without_http(sim: ControllerSim, vote_of_c: int) -> None:
+    """Report that https works on A and B, before any http check has run."""
+    monitors = sim.status.monitors
+    votes = bytearray(UNKNOWN if m.protocol == "http" else UP for m in monitors.monitors)
+    reasons = {}
+    for index, monitor in enumerate(monitors.monitors):
+        if (monitor.protocol, monitor.host) == ("https", C):
+            votes[index] = vote_of_c
+            if vote_of_c == DOWN:
+                reasons[index] = Reason("certificate")
+    for agent in sim.settings.agents:
+        report = Report(agent, monitors, bytes(votes), sim.now.mono, sim.now.wall, reasons)
+        sim.feed(ReportArrived(report))
+
+
+@pytest.mark.parametrize("vote_of_c", [UP, DOWN, UNKNOWN])
+def test_https_is_detected_without_http_results_only_if_it_works_everywhere(vote_of_c: int) -> None:
+    sim = first_start()
+    report_without_http(sim, vote_of_c)
+    protocols = [stored.check.protocol for stored in sim.state.checkpoint.checks.values()]
+    assert protocols == (["https"] if vote_of_c == UP else [])
+
+
+def test_https_is_detected_again_after_a_failed_commit() -> None:
+    sim = first_start()
+    sim.commit_errors.append("the disk is full")
+    report_without_http(sim, UP)
+    assert not sim.state.checkpoint.checks
+    sim.wait(6, keep_fresh=False)
+    assert sim.state.checkpoint.checks[WWW].passed_addresses == (A, B, C)
