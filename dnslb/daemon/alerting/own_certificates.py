@@ -24,6 +24,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import discovery_sources
 from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector, read_user_entry
+from dnslb.net.kubernetes.kubeconfig_file import read_token_file
 from dnslb.net.kubernetes.token_validity import token_validity
 from dnslb.net.system.systemd_credentials import RESTART_IF_CREDENTIAL
 from dnslb.net.tls import TlsFiles, client_context, read_validity, server_context
@@ -136,7 +137,10 @@ def _read_token(locate: _LocateKubeconfig) -> Validity:
     kubeconfig, context = locate()
     if kubeconfig is None:
         return Validity()
-    return token_validity(str(_read_user(kubeconfig, context).get("token", "")))
+    user = _read_user(kubeconfig, context)
+    if read_token_file(user, kubeconfig.parent):
+        return Validity()
+    return token_validity(str(user.get("token", "")))
 
 
 def _read_client_certificate(locate: _LocateKubeconfig) -> Validity:

@@ -22,7 +22,7 @@ from urllib3.util.ssl_ import create_urllib3_context, resolve_cert_reqs
 from dnslb.errors import ConfigError
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.kubernetes.credential_plugin import SUBPROCESS_MODULE_WITH_TIMEOUT
-from dnslb.net.kubernetes.kubeconfig_file import read_kubeconfig, select_context
+from dnslb.net.kubernetes.kubeconfig_file import read_kubeconfig, read_token_file, select_context
 from dnslb.net.system.replaced_files import FileSignature, file_signatures
 from dnslb.net.tls import trust_as_curl_does
 
@@ -113,12 +113,17 @@ def load_kubeconfig(path: Path, context: str = "") -> ClientConfig:
             file.open("rb").close()
         except OSError as error:
             raise ConfigError(f"cannot read the file in its {field}: {error.strerror}") from None
+    user = dict(selected.user)
+    if "token" in user and "tokenFile" in user:
+        # Unlike kubectl, the package would ignore the file.
+        files |= file_signatures([directory / str(user["tokenFile"])])
+        user["token"] = read_token_file(user, directory) or user["token"]
     document = {
         "contexts": [
             {"name": _ENTRY_NAME, "context": {"cluster": _ENTRY_NAME, "user": _ENTRY_NAME}}
         ],
         "clusters": [{"name": _ENTRY_NAME, "cluster": selected.cluster}],
-        "users": [{"name": _ENTRY_NAME, "user": selected.user}],
+        "users": [{"name": _ENTRY_NAME, "user": user}],
     }
     _forget_deleted_temp_files()
     with _translate_errors():

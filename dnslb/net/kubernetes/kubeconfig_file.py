@@ -10,14 +10,18 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dnslb.errors import ConfigError
+from dnslb.net.system.file_io_timeouts import read_file
 
+KUBECONFIG_BYTES_MAX = 4 * 1024 * 1024
+"""Enough for hundreds of clusters with embedded certificates."""
+_TOKEN_BYTES_MAX = 64 * 1024
 _FILE_FIELDS = (
     ("cluster", "certificate-authority", "certificate-authority-data"),
     ("user", "client-certificate", "client-certificate-data"),
     ("user", "client-key", "client-key-data"),
     ("user", "tokenFile", "token"),
 )
-"""Each field that names a file: its section, its name, and the field that takes precedence."""
+"""Each field that names a file: its section, its name, and the field that makes it optional."""
 
 
 class KubeContext(NamedTuple):
@@ -28,7 +32,7 @@ class KubeContext(NamedTuple):
     user: Mapping[str, Any]
 
     def files(self, directory: Path) -> dict[str, Path]:
-        """Return the files that it refers to, by field. ``directory`` is the kubeconfig's."""
+        """Return the files that it requires, by field. ``directory`` is the kubeconfig's."""
         paths = {}
         for section, field, data_field in _FILE_FIELDS:
             fields = getattr(self, section)
@@ -42,7 +46,9 @@ def read_kubeconfig(path: Path) -> Mapping[str, object]:
     """Return a kubeconfig without its empty fields. Blocks; raises `OSError` or `ConfigError`."""
     import yaml  # noqa: PLC0415 - lazy: seldom needed
 
-    content = path.read_bytes()
+    content = read_file(path, KUBECONFIG_BYTES_MAX)
+    if len(content) > KUBECONFIG_BYTES_MAX:
+        raise ConfigError(f"it is larger than {KUBECONFIG_BYTES_MAX >> 20} MiB")
     try:
         document = _without_empty_fields(yaml.safe_load(content))
     except Exception as error:  # noqa: BLE001 - a YAML tag can cause any error, which quotes it
@@ -54,6 +60,20 @@ def read_kubeconfig(path: Path) -> Mapping[str, object]:
     if not isinstance(document, Mapping):
         raise ConfigError("it is not a YAML mapping")
     return document
+
+
+def read_token_file(user: Mapping[str, object], directory: Path) -> str:
+    """Return the token in a user's ``tokenFile``, which takes precedence over ``token``. Blocks.
+
+    The result is empty if there is no usable file. ``directory`` is the kubeconfig's.
+    """
+    if "tokenFile" not in user:
+        return ""
+    try:
+        content = read_file(directory / str(user["tokenFile"]), _TOKEN_BYTES_MAX)
+        return content.decode().strip() if len(content) <= _TOKEN_BYTES_MAX else ""
+    except (OSError, ValueError):
+        return ""
 
 
 def select_context(document: Mapping[str, object], name: str) -> KubeContext:

@@ -184,3 +184,15 @@ async def test_expiring_token_raises_a_warning_until_one_without_an_expiry_repla
     assert check_warning.endswith(sentence)
     certs.write_kubeconfig({"token": replacement})
     assert await certs.sentences(alerter) == {}
+
+
+async def test_expired_token_raises_no_warning_while_a_token_file_overrides_it(
+    certs: Setup, tmp_path: Path
+) -> None:
+    token_file = tmp_path / "rotated-token"
+    token_file.write_text("current")
+    certs.write_kubeconfig({"token": make_token(iat=1, exp=2), "tokenFile": str(token_file)})
+    alerter = OwnCertificateAlerter(certs.load(DISCOVERY), Clock(), certs.alerts)
+    assert await certs.sentences(alerter) == {}
+    token_file.unlink()
+    assert "certificate-expires" in await certs.sentences(alerter)

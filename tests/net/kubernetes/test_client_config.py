@@ -11,6 +11,7 @@ import pytest
 from dnslb.errors import ConfigError
 from dnslb.net.kubernetes.client_config import load_kubeconfig, load_service_account
 from dnslb.net.kubernetes.connection import ApiServerConnection
+from dnslb.net.kubernetes.kubeconfig_file import KUBECONFIG_BYTES_MAX
 
 SERVER_URL = "https://127.0.0.1:1"
 POD_ENVIRON = {"KUBERNETES_SERVICE_HOST": "::1", "KUBERNETES_SERVICE_PORT": "1"}
@@ -38,6 +39,25 @@ def service_account_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path
 
 def test_ipv6_address_of_the_api_server_gets_brackets(service_account_dir: Path) -> None:
     assert load_service_account(service_account_dir).server_url == "https://[::1]:1"
+
+
+@pytest.mark.parametrize(
+    ("content", "token"),
+    [(b"from-file\n", "from-file"), (None, "inline"), (b"\n", "inline"), (b"\xff", "inline")],
+)
+def test_usable_token_file_takes_precedence_over_token(tmp_path: Path, content, token) -> None:
+    if content is not None:
+        (tmp_path / "token").write_bytes(content)
+    config = load_kubeconfig(write_kubeconfig(tmp_path, {"token": "inline", "tokenFile": "token"}))
+    assert config.authorization() == f"Bearer {token}"
+    assert tmp_path / "token" in config.files, "a later change of the file must cause a reload"
+
+
+def test_oversized_kubeconfig_is_refused(tmp_path: Path) -> None:
+    path = write_kubeconfig(tmp_path, {"token": "t" * KUBECONFIG_BYTES_MAX})
+    with pytest.raises(ConfigError) as raised:
+        ApiServerConnection(path)
+    assert str(raised.value) == f"The kubeconfig {path} cannot be used: it is larger than 4 MiB."
 
 
 @pytest.mark.parametrize("empty", [None, ""])
