@@ -17,7 +17,7 @@ from dnslb.config.syntax.errors import read_error_text
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.net.system.file_io_timeouts import call_with_timeout
-from dnslb.net.system.programs import not_executable_reason
+from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 
 Purpose = Literal["send notifications", "update DNS", "run health checks", "discover endpoints"]
 _INTERPRETER_PATTERN = re.compile(r"(ba|da|z)?sh|python[\d.]*|perl|ruby|node|php")
@@ -97,7 +97,7 @@ def _command(argv: Sequence[str], purpose: Purpose, own_dir: Path) -> Iterator[R
 
 def _programs_and_script(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
     """Yield a command's program, then the one that it wraps or the script that it interprets."""
-    if not argv:
+    if not argv or is_misplaced_url(argv[0]):
         return
     yield Requirement("program", argv[0], purpose)
     program = Path(argv[0]).name

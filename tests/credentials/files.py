@@ -72,7 +72,7 @@ async def receiver_client(config, _path):
 
 
 @asynccontextmanager
-async def heartbeat_client(config, _path):
+async def heartbeat_client(config, _path, alerts=None):
     status = Watchable(empty_status())
     sender = HeartbeatSender(
         config.notify,
@@ -81,7 +81,7 @@ async def heartbeat_client(config, _path):
         may_write=lambda: True,
         is_stable=lambda: True,
         request_status=lambda: status.set(status.value),
-        alerts=Mock(),
+        alerts=alerts or Mock(),
     )
 
     async def send():

@@ -7,23 +7,19 @@ import random
 import traceback
 from base64 import b64decode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from string import Template
 
 import pytest
 
-from dnslb.config.load import load_config
 from dnslb.daemon.notify.delivery import signature_headers
 from dnslb.errors import DnslbError
 from dnslb.net.kubernetes import reloading_connection
 from tests.credentials.damage import OLD, damaged, leaking_lines
 from tests.credentials.files import FILES, provider_client, receiver_client
-from tests.doubles.pki import Authority
+from tests.credentials.installation import NEW, Installation
 from tests.doubles.threaded_server import serve_in_thread
 from tests.patience import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
-
-NEW = "u3Xe8Kv1Qz6Tn0Wy5Mj9Gb2Ld7Hf4RcB"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -52,35 +48,6 @@ class Handler(BaseHTTPRequestHandler):
 
     def log_message(self, *_):
         pass
-
-
-class Installation:
-    """One file with credentials, the configuration that names it, and the server that it is for."""
-
-    def __init__(self, directory, server):
-        self.server = server
-        self.path = directory / "credentials"
-        self.path.touch(0o600)
-        tls_files = Authority(directory).issue("one")
-        self.values = {
-            "path": self.path,
-            "server": f"127.0.0.1:{server.server_port}",
-            "certificate": tls_files.cert.read_text(),
-            "key": tls_files.key.read_text(),
-        }
-
-    def write(self, file, secret):
-        # Unlike a second write within one clock tick, a rename always changes the signature.
-        new_path = self.path.with_name("next")
-        new_path.touch(0o600)
-        new_path.write_text(Template(file.content).substitute(self.values, secret=secret))
-        new_path.replace(self.path)
-
-    def load_config(self, file):
-        config_path = self.path.with_name("dnslb.toml")
-        settings = Template(file.settings).substitute(self.values)
-        config_path.write_text(f'election = "singleton"\nowner-id = "one"\n{settings}')
-        return load_config(["--config", str(config_path)], {})
 
 
 @pytest.fixture

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import binascii
-import contextlib
 import re
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -19,7 +17,7 @@ from dnslb.config.syntax.value_parsing import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.checks.http_options import SourcedValue
+from dnslb.model.checks.http_options import SourcedValue, secret_header_texts
 from dnslb.net.pem_diagnosis import describe_broken_block
 
 CA_BYTES_MAX = 256 * 1024
@@ -94,21 +92,9 @@ def authorization_header_value(
     return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
 
 
-def _strings_to_redact(header_value: str) -> Iterator[str]:
-    """Yield the strings to redact for a header: its value, token and any Basic password."""
-    yield header_value
-    scheme, _, credentials = header_value.partition(" ")
-    if credentials:
-        yield credentials
-    if scheme.lower() == "basic":
-        with contextlib.suppress(binascii.Error, UnicodeDecodeError):
-            yield b64decode(credentials).decode().partition(":")[2]
-
-
 def secrets_in_headers(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
     """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
-    secret_texts = {value.value for _, value in headers if value.source != value.value}
-    return {Secret(text) for value in secret_texts for text in _strings_to_redact(value) if text}
+    return set(map(Secret, secret_header_texts(headers)))
 
 
 def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterator[Path]:

@@ -25,7 +25,7 @@ from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
-from dnslb.net.system.programs import not_executable_reason
+from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 
 KEY_BYTES_MIN = 24
 KEY_BYTES_MAX = 64
@@ -75,7 +75,8 @@ class NotifyConfig:
             service = f"the webhook {_location(self.webhook)}"
             return (Receiver(0, service, url=self.webhook), *self.to)
         if self.command:
-            return (Receiver(0, f"the command {self.command[0]}", self.command), *self.to)
+            program = "(a URL)" if is_misplaced_url(self.command[0]) else self.command[0]
+            return (Receiver(0, f"the command {program}", self.command), *self.to)
         return self.to
 
     @property
@@ -170,6 +171,8 @@ def _check_destinations(
     config: NotifyConfig, table: Mapping[str, object], origin: FromFile, problems: ProblemCollector
 ) -> None:
     if config.command and (reason := not_executable_reason(config.command[0])) is not None:
+        if is_misplaced_url(config.command[0]):
+            reason += "; put it in to or webhook"
         # This is not an error, because failover must work even if notifications do not.
         problems.warn(origin.where("command"), reason)
     if not config.sends_alerts:

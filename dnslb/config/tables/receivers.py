@@ -13,7 +13,7 @@ from dnslb.config.tables.table_keys import RECEIVER_KEYS, read_keys
 from dnslb.errors import LocalError
 from dnslb.model.views.status import Severity
 from dnslb.net.messaging.services import PAGERDUTY, service_name
-from dnslb.net.system.programs import not_executable_reason
+from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 
 RECEIVERS_MAX = 20
 
@@ -110,7 +110,7 @@ def _read_receiver(
     if "command" not in settings:
         return None
     program = settings["command"][0]
-    if "://" in program:
+    if is_misplaced_url(program):
         problems.error(origin.where("command"), "expected a command, found a URL; use the key url")
         return None
     if (reason := not_executable_reason(program)) is not None:

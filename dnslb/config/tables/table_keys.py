@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from enum import Enum
 from typing import Any, TypeVar, cast
 
@@ -25,6 +26,7 @@ from dnslb.config.syntax.flag_types import (
     TEXT,
     URL,
     Flag,
+    SensitiveValueError,
     ValueKind,
     ValueReader,
     choice,
@@ -64,10 +66,12 @@ def _parse_zone_name(text: str) -> str:
 
 
 def _parse_command(text: str) -> tuple[str, ...]:
-    arguments = tuple(shlex.split(text))
-    if not arguments or not text.isprintable():
-        raise ValueError
-    return arguments
+    with suppress(ValueError):
+        if text.isprintable() and (arguments := shlex.split(text)):
+            return tuple(arguments)
+    if "://" in text:  # The URL may be a secret.
+        raise SensitiveValueError("expected a command on one line, with balanced quotes")
+    raise ValueError
 
 
 def _parse_request_path(text: str) -> str:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal
 
 from dnslb.errors import InvalidValue, require_one_of
 from dnslb.model.fingerprint import fingerprint_fields
+from dnslb.model.redaction import header_secrets
 
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
@@ -45,6 +47,12 @@ class SourcedValue:
     def fingerprint(self) -> str:
         """Return the text that digests hash, without the value, which may be a secret."""
         return fingerprint_fields("Sourced", {"source": self.source})
+
+
+def secret_header_texts(headers: Iterable[tuple[str, SourcedValue]]) -> set[str]:
+    """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
+    values = (header.value for _, header in headers if header.source != header.value)
+    return {text for value in values for text in header_secrets(value) if text}
 
 
 @dataclass(frozen=True, slots=True)

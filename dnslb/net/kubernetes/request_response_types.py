@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, NoReturn, Protocol
 import msgspec
 
 from dnslb.errors import KubernetesError, KubernetesInvalidResponse
+from dnslb.model.redaction import Scrubber
 from dnslb.model.sanitize_text import single_line, truncate
 
 BYTES_MAX = 10 * 1024 * 1024
@@ -70,6 +71,31 @@ def error_message(body: bytes) -> str:
     except KubernetesError:
         text = body[: _MESSAGE_CHARS_MAX * 4].decode("utf-8", "replace")
     return as_sentence(text or "") or "nothing."
+
+
+def mask_error_body(body: bytes, scrub: Scrubber) -> bytes:
+    """Mask the part of a failed response that `error_message` quotes."""
+    try:
+        status = parse_json_object(body)
+    except KubernetesInvalidResponse:
+        return scrub(body.decode(errors="replace")).encode()
+    message = text_field(status, "message") or ""
+    masked = scrub(message)
+    return body if masked == message else msgspec.json.encode({**status, "message": masked})
+
+
+def mask_watch_line(line: bytes, scrub: Scrubber) -> bytes:
+    """Mask the message of an ERROR event, and return any other line unchanged."""
+    if b'"ERROR"' not in line:
+        return line
+    try:
+        event = parse_json_object(line)
+    except KubernetesInvalidResponse:
+        return line  # Its reader reports that, without quoting it.
+    if event.get("type") != "ERROR" or not (message := text_field(event.get("object"), "message")):
+        return line
+    event["object"]["message"] = scrub(message)
+    return msgspec.json.encode(event)
 
 
 def as_sentence(text: str) -> str:

@@ -16,8 +16,15 @@ _HEADER_BYTES_MAX = 256
 """How much of a file Linux reads to find its interpreter."""
 
 
+def is_misplaced_url(program: str) -> bool:
+    """Return whether a command's program is really a URL, which may be secret."""
+    return "://" in program
+
+
 def not_executable_reason(program: str) -> str | None:
     """Return why ``program``, a path or a name in ``PATH``, cannot be run; None if it can."""
+    if is_misplaced_url(program):
+        return "expected a command, found a URL"
     try:
         reason = call_with_timeout(partial(_find_exec_problem, program))
     except OSError as error:

@@ -1,1 +1,1 @@
-"""What several providers share: the generic provider, the marker, HTTP calls and redaction."""
+"""What several providers share: the generic provider, the marker and HTTP calls."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from dnslb.providers.common.redaction import REDACTED, Scrubber
+from dnslb.model.redaction import REDACTED, Scrubber
 
 DumpCallback = Callable[[str], None]
 """A callback that receives each HTTP request and response as text, possibly of several lines."""

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.redaction import Scrubber
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
 from dnslb.net.system.programs import not_executable_reason
 from dnslb.net.system.subprocesses import (
@@ -17,7 +18,6 @@ from dnslb.net.system.subprocesses import (
     capture_command,
     safe_environment,
 )
-from dnslb.providers.common.redaction import Scrubber
 
 CALL_S_MAX = 10.0
 OUTPUT_BYTES_MAX = 4 << 20

@@ -8,8 +8,8 @@ from urllib.parse import quote
 import pytest
 from hypothesis import given, strategies as st
 
+from dnslb.model.redaction import REDACTED
 from dnslb.providers.common.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
-from dnslb.providers.common.redaction import REDACTED
 
 SECRET_STRATEGY = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 

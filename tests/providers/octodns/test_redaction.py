@@ -10,7 +10,7 @@ from urllib.parse import quote, quote_plus
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.providers.common.redaction import REDACTED
+from dnslb.model.redaction import REDACTED
 from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 
 SECRET = 'gehe/im\'s "wort"\\+ä'

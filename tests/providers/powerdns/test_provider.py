@@ -17,8 +17,8 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.redaction import REDACTED
 from dnslb.net.system.file_io_timeouts import SecretFile
-from dnslb.providers.common.redaction import REDACTED
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from tests.providers.powerdns.harness import (
     MARKER_RRSET,

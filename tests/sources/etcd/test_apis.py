@@ -15,6 +15,7 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.errors import SourceError
+from dnslb.model.redaction import NO_SECRETS
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.apis import EtcdV2Api, EtcdV3Api
@@ -35,6 +36,7 @@ class FakeStreamingResponse:
 
     def __init__(self, index: int, get_body: Callable[[], Any]) -> None:
         self.status, self.headers = 200, {**V2_HEADERS, "x-etcd-index": str(index)}
+        self.scrub = NO_SECRETS
         self._get_body = get_body
 
     async def read_line(self) -> bytes | None:
@@ -66,6 +68,7 @@ class ScriptedEtcdHttp:
         *,
         content: bytes | None = None,
         headers: Mapping[str, str] | None = None,
+        body_secrets: object = (),
     ) -> ClientResponse:
         await trio.lowlevel.checkpoint()
         self.last_headers = headers or {}

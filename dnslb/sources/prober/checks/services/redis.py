@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.redaction import Scrubber
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, inconclusive
@@ -40,15 +41,16 @@ async def _ping(session: Session) -> CheckResult:
     if line.startswith(b"+PONG"):
         return PASS_RESULT
     if not line.startswith(_LOGIN_ERRORS):
-        return _unavailable_result(line) or tolerated_error(_format_error_reply(line))
+        return _unavailable_result(line) or tolerated_error(_format_error_reply(session, line))
     if monitor.password is None:
         return PASS_RESULT
-    return tolerated_error(f"{_format_error_reply(line)}; check the user and password settings")
+    error = _format_error_reply(session, line)
+    return tolerated_error(f"{error}; check the user and password settings")
 
 
 async def _verify_role(session: Session) -> CheckResult:
     if not (line := await _send_cmd(session, b"ROLE")).startswith(b"*"):
-        return _unknown_role_result("ROLE", line)
+        return _unknown_role_result(session, "ROLE", line)
     if (role := _ROLE_BY_REDIS_NAME.get(await _read_string(session))) is None:
         raise unexpected("Redis")
     if role != session.monitor.role:
@@ -66,7 +68,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
         return PASS_RESULT
     line = await _send_cmd(session, b"INFO", b"replication")
     if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
-        return _unknown_role_result("INFO", line)
+        return _unknown_role_result(session, "INFO", line)
     if _NEVER_SYNCHRONIZED_RE.search(await session.read(int(length_match[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")
     return PASS_RESULT
@@ -77,18 +79,20 @@ def _unavailable_result(line: bytes) -> CheckResult | None:
     return failed(f"Redis responded with the error {error[1].decode()}") if error else None
 
 
-def _unknown_role_result(command: str, line: bytes) -> CheckResult:
+def _unknown_role_result(session: Session, command: str, line: bytes) -> CheckResult:
     """Return the result for an error in reply to ``command``: the role is unknown, not wrong."""
     advice = "; check the user and password settings" if line.startswith(_LOGIN_ERRORS) else ""
     return _unavailable_result(line) or inconclusive(
-        f"Redis responded to {command} with {_format_error_reply(line)}{advice}"
+        f"Redis responded to {command} with {_format_error_reply(session, line)}{advice}"
     )
 
 
-def _format_error_reply(line: bytes) -> str:
+def _format_error_reply(session: Session, line: bytes) -> str:
     if not _ERROR.match(line):
         raise unexpected("Redis")
-    return quote_error(line[1:])
+    password = session.monitor.password
+    scrub = Scrubber([password.value] if password else [])
+    return quote_error(scrub(line[1:].decode(errors="replace")).encode())
 
 
 async def _read_string(session: Session) -> bytes:

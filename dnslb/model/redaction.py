@@ -1,0 +1,163 @@
+"""Masks a request's secrets in a reply that dnslb quotes. No I/O.
+
+Many servers repeat the URL, a header or the body in an error, and a quoted error reaches the log,
+the status, the metrics and the receivers. Apply a `Scrubber` after parsing the reply, whose syntax
+it could damage, and before shortening the text, because half a secret is not recognized.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cached_property
+from html import escape
+from urllib.parse import quote, quote_plus, unquote
+
+REDACTED = "***"
+_DISTINCTIVE_LENGTH_MIN = 8
+"""A shorter part of a secret could also occur within an ordinary word."""
+_ENCODED_LENGTH_MIN = 4
+_URL_SAFE_TABLE = str.maketrans("+/", "-_")
+_URL_WORD = re.compile(r"[^\W_]{3,}")
+_TERM = re.compile(r"""[^\s"'(),<>]+""")
+_HTML_SAFE_JSON_TABLES = (
+    {ord(char): f"\\u{ord(char):04x}" for char in "<>&"},  # Go
+    {ord(char): f"\\u{ord(char):04x}" for char in "<>&='"},  # Gson
+    {ord(char): f"\\u{ord(char):04X}" for char in "<>&+'`"},  # .NET
+)
+
+
+class Scrubber:
+    """A callable that replaces ``secrets``, and their encoded forms, with ``***`` in a text.
+
+    ``urls`` are URLs of which any part may be the secret. Replies quote those parts separately and
+    in any case, so every term that has one of their words is masked. Creating a scrubber is cheap;
+    the encodings are computed at its first call.
+    """
+
+    def __init__(self, secrets: Iterable[str] = (), *, urls: Iterable[str] = ()) -> None:
+        self._secrets = tuple(secrets)
+        self._urls = tuple(urls)
+
+    def including(self, secrets: Iterable[str]) -> Scrubber:
+        """Return a scrubber that also masks ``secrets``."""
+        return Scrubber((*self._secrets, *secrets), urls=self._urls)
+
+    @cached_property
+    def _url_words(self) -> set[str]:
+        text = " ".join(re.sub(r"^(https?://[\w.-]+/|\w+://)", "", url) for url in self._urls)
+        return set(_URL_WORD.findall(f"{text} {unquote(text)}"))
+
+    @cached_property
+    def _patterns(self) -> list[str]:
+        secrets = set(self._secrets).union(*map(login_secrets, self._urls))
+        secrets.update(word for word in self._url_words if len(word) >= _DISTINCTIVE_LENGTH_MIN)
+        encodings = {form for secret in secrets if secret for form in _encoded_forms(secret)}
+        # Replace the longest first, because one secret may contain another.
+        return sorted(encodings, key=lambda encoding: (-len(encoding), encoding))
+
+    def __call__(self, text: str, *, is_cut: bool = False) -> str:
+        """Return ``text`` with all secrets redacted.
+
+        Set ``is_cut`` if the start of the text was truncated, so that it may begin in the middle of
+        a secret.
+        """
+        if is_cut:
+            text = text[self._leading_secret_length(text) :]
+        for secret in self._patterns:
+            text = text.replace(secret, REDACTED)
+        return self._mask_url_terms(text) if self._urls else text
+
+    def _mask_url_terms(self, text: str) -> str:
+        words = {word.lower() for word in self._url_words}
+        # A token may be joined to other letters, as in Telegram's /botTOKEN.
+        fragments = [REDACTED, *(word for word in words if len(word) >= _DISTINCTIVE_LENGTH_MIN)]
+
+        def mask(match: re.Match[str]) -> str:
+            term = unquote(match[0]).lower()
+            has_word = not words.isdisjoint(_URL_WORD.findall(term))
+            return REDACTED if has_word or any(part in term for part in fragments) else match[0]
+
+        return _TERM.sub(mask, text)
+
+    def _leading_secret_length(self, text: str) -> int:
+        """Return how many characters at the start of ``text`` could be the end of a secret that was
+        cut in half.
+        """
+        lengths = range(min(len(text), max(map(len, self._patterns), default=0)), 0, -1)
+        return next((n for n in lengths if any(s.endswith(text[:n]) for s in self._patterns)), 0)
+
+
+NO_SECRETS = Scrubber()
+
+
+def header_secrets(value: str) -> Iterator[str]:
+    """Yield the secrets in a header: its value, and any token, Basic password or cookie in it."""
+    yield value
+    scheme, _, credentials = value.partition(" ")
+    if credentials:
+        yield credentials
+    if scheme.lower() == "basic":
+        with suppress(ValueError):
+            yield b64decode(credentials).decode().partition(":")[2]
+    for parameter in re.findall(r'="?([^\s",;]+)', value):
+        if len(parameter) >= _DISTINCTIVE_LENGTH_MIN:
+            yield parameter
+
+
+def login_secrets(url: str) -> Iterator[str]:
+    """Yield the password of a URL's login, if it has one, and the Basic token for that login."""
+    if match := re.match(r"\w+://([^/?#]*)@", url):
+        user, _, password = map(unquote, match[1].partition(":"))
+        yield password
+        yield b64encode(f"{user}:{password}".encode(errors="surrogatepass")).decode()
+
+
+def _encoded_forms(secret: str) -> Iterator[str]:
+    """Yield the forms in which ``secret`` may appear in a text.
+
+    These are the secret itself; its URL, JSON, HTML and `repr` escapes, nested up to two deep; its
+    base64 and hex encodings; its lower case, as in a host name; and the individual lines of a long
+    secret such as a private key.
+    """
+    base_forms = {secret, *_escaped_forms(secret)}
+    yield from base_forms
+    for encoded_form in base_forms:
+        yield from _escaped_forms(encoded_form)
+    data = secret.encode(errors="surrogatepass")
+    if len(data) >= _ENCODED_LENGTH_MIN:
+        yield from (data.hex(), data.hex().upper())
+        yield from _base64_fragments(data)
+    if len(secret) >= _DISTINCTIVE_LENGTH_MIN:
+        yield secret.lower()
+    yield from (line for line in secret.split() if len(line) >= _DISTINCTIVE_LENGTH_MIN)
+
+
+def _escaped_forms(text: str) -> Iterator[str]:
+    data = text.encode(errors="surrogatepass")
+    for url_form in (quote(data, safe=""), quote(data), quote_plus(data)):
+        yield url_form
+        yield re.sub("%..", lambda match: match[0].lower(), url_form)
+    for ascii_only in (True, False):
+        json_form = json.dumps(text, ensure_ascii=ascii_only)[1:-1]
+        yield from (json_form, json_form.replace("/", "\\/"))
+        yield from map(json_form.translate, _HTML_SAFE_JSON_TABLES)
+    yield repr(text)[1:-1]
+    yield repr(data)[2:-1]
+    yield text.replace("\\", "\\\\").replace("'", "\\'")
+    yield escape(text)
+
+
+def _base64_fragments(data: bytes) -> Iterator[str]:
+    """Yield the ways in which ``data`` can appear when it is part of a longer base64-encoded text.
+
+    An example is the password in an encoded ``user:password``. All three byte alignments are
+    covered. Characters that also depend on the neighbouring bytes are left out.
+    """
+    for offset in range(3):
+        base64_bytes = b64encode(bytes(offset) + data)
+        fragment = base64_bytes[-(-8 * offset // 6) : 8 * (offset + len(data)) // 6].decode()
+        yield from (fragment, fragment.translate(_URL_SAFE_TABLE))
