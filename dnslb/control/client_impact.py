@@ -9,6 +9,7 @@ from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.text import join_limited, plural
+from dnslb.model.views.ipv4_loss import describe_ipv4_effect
 from dnslb.model.views.status import LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN
 
@@ -54,7 +55,8 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     ipv4_names = {lb.name for lb in _in_service(status) if lb.ipv4_loss and not lb.is_unserved}
     if ipv4_names := ipv4_names.difference(down_names):
-        yield f"IPv4 clients cannot reach {join_limited(sorted(ipv4_names), _SHOWN_MAX)}"
+        losses = (status.loadbalancers[name].ipv4_loss for name in ipv4_names)
+        yield describe_ipv4_effect(join_limited(sorted(ipv4_names), _SHOWN_MAX), losses)
     if text := _describe_failed_addresses(status, failed_in_dns):
         yield text
     if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):

@@ -25,6 +25,7 @@ from dnslb.model.operator_commands import (
 )
 from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 from dnslb.model.views.ipv4_loss import describe_lost_names, loses_ipv4
+from dnslb.model.views.negative_caching import describe_absent_records
 
 ITEMS_SHOWN_MAX = 5
 _format_count = partial(plural, grouped=True)
@@ -139,7 +140,7 @@ class _PreviewBuilder:
         for replacement in list(replacements)[:ITEMS_SHOWN_MAX]:
             self._warn(replacement)
         self._warn_about_last_resorts()
-        self._warn_about_ipv4()
+        self._warn_about_deleted_records()
         for risk in dict.fromkeys(outcome.risk for outcome in accepted if outcome.risk):
             self._warn_and_confirm(risk)
         if count := forecast.skipped_name_count:
@@ -159,9 +160,13 @@ class _PreviewBuilder:
                 f"{_subject(addresses)} drained, but added to DNS for {names} as a last resort"
             )
 
-    def _warn_about_ipv4(self) -> None:
+    def _warn_about_deleted_records(self) -> None:
         if names := [o.name for o in self._forecast.names if loses_ipv4(o.before or (), o.desired)]:
             self._warn_and_confirm(describe_lost_names(names))
+        if self._kind not in ("drop", "release"):
+            changes = ((o.name, o.before or (), o.desired) for o in self._forecast.names)
+            for note in describe_absent_records(changes):
+                self._warn(note)
 
     def _describe_clear(self, all_released_text: str) -> None:
         """Add which of the cleared addresses keep another override, and whether any is released."""

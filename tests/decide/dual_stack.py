@@ -42,3 +42,8 @@ def published(sim: ControllerSim) -> tuple[str, ...]:
     """Return the addresses in DNS, which must be the same for all names."""
     (addresses,) = {sim.dns(name) + sim.dns(name, "AAAA") for name in sim.settings.by_name}
     return addresses
+
+
+def critical_kinds(sim: ControllerSim) -> set[str]:
+    """Return the kinds of the critical alerts, without the summary of their outage."""
+    return {a.kind for a in sim.status.attention if a.severity == "critical"} - {"outage"}

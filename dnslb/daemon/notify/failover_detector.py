@@ -91,6 +91,7 @@ class _NameState:
         self.reported |= (self.failed & down).intersection(old.published or ()) - published
         if view.state == "down":
             self.last_resorts |= down
+        self.last_resorts |= down.intersection(view.kept_ipv4)
         self.last_resorts &= published.union(old.published or ())
 
     def follow_renumbering(self, successors: Mapping[str, set[str]]) -> None:

@@ -90,7 +90,8 @@ def _describe_outcome(withdrawals: Sequence[Move], status: Status, absence: str)
     kept = []
     for move in withdrawals:
         view = status.loadbalancers[move.name]
-        if view.state == "down" and move.address in (view.published or ()):
+        is_last_resort = view.state == "down" or move.address in view.kept_ipv4
+        if is_last_resort and move.address in (view.published or ()):
             kept.append(move)
         else:
             withdrawn.append(move)

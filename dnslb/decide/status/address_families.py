@@ -6,35 +6,54 @@ import math
 from collections.abc import Collection, Sequence
 
 from dnslb.api.text import is_or_are, join_limited
+from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.inputs import AddressCandidate, by_family, skipped_priorities
 from dnslb.model.balancers.loadbalancer import rtype_of
-from dnslb.model.views.ipv4_loss import Ipv4Loss, has_only_ipv6
+from dnslb.model.views.ipv4_loss import Ipv4Loss, has_only_ipv6, only_ipv4
 
 
 def find_ipv4_loss(
-    candidates: Sequence[AddressCandidate], addresses_in_use: Collection[str], *, is_dns_known: bool
+    balancer: Balancer,
+    candidates: Sequence[AddressCandidate],
+    addresses_in_use: set[str],
+    *,
+    is_dns_known: bool,
 ) -> Ipv4Loss | None:
-    """Return why none of the desired or published ``addresses_in_use`` is an IPv4 address.
+    """Return why none of the desired or published ``addresses_in_use`` is a usable IPv4 address.
 
     A name whose priority in use and all better ones list only IPv6 has lost nothing.
     """
-    if not has_only_ipv6(addresses_in_use):
+    last_resorts = _ipv4_last_resorts(balancer, addresses_in_use)
+    usable_addresses = addresses_in_use - last_resorts
+    if not has_only_ipv6(usable_addresses):
         return None
     ipv4 = by_family(candidates)["A"]
     if not is_dns_known and any(c.state == "unknown" for c in ipv4):
         return None  # That address may be serving, in an A record that this instance has not read.
-    priorities_in_use = (c.priority for c in candidates if c.address in addresses_in_use)
+    priorities_in_use = (c.priority for c in candidates if c.address in usable_addresses)
     priority_in_use = max(priorities_in_use, default=math.inf)
     if all(min(c.listed_priorities) > priority_in_use for c in ipv4):
         return None
     drained = [c for c in ipv4 if c.state == "drained"]
+    down = [c.address for c in ipv4 if c.state == "unhealthy"]
     loss = Ipv4Loss(
-        down=tuple(c.address for c in ipv4 if c.state == "unhealthy"),
+        down=(*down, *sorted(last_resorts.intersection(balancer.failed_removed))),
         forced_down=tuple(c.address for c in ipv4 if c.state == "forced-down"),
         awaiting_failback=tuple(c.address for c in drained if c.last_resort == "awaiting-failback"),
         drained=tuple(c.address for c in drained if c.last_resort != "awaiting-failback"),
+        unknown=tuple(c.address for c in ipv4 if last_resorts and c.state == "unknown"),
+        last_resorts=tuple(sorted(last_resorts)),
     )
-    return loss if any(loss) else None
+    return loss if loss.drained or not loss.is_planned else None
+
+
+def _ipv4_last_resorts(balancer: Balancer, addresses_in_use: set[str]) -> set[str]:
+    """Return the IPv4 addresses in use that are down or a fallback, if another is healthy."""
+    if not 0 < len(balancer.healthy) < len(balancer.dampers):
+        return set()
+    fallback = set(balancer.lb.policy.fallback).difference(balancer.dampers)
+    unusable = fallback.union(balancer.unhealthy_addresses, balancer.failed_removed)
+    return only_ipv4(addresses_in_use & unusable) - balancer.excluded
 
 
 def has_lost_ipv6(
@@ -58,6 +77,7 @@ def describe_ipv4_loss(loss: Ipv4Loss) -> str:
         "forced down": loss.forced_down,
         "waiting for failback approval": loss.awaiting_failback,
         "drained": loss.drained,
+        "not known to be healthy": loss.unknown,
     }
     return "; ".join(
         f"{join_limited(addresses, 3)} {is_or_are(addresses)} {state}"

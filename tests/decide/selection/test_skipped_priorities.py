@@ -74,8 +74,8 @@ def test_limit_of_zero_holds_skipped_addresses_and_standbys(limit: dict[str, flo
     [
         ({PRIMARY_V6: "down"}, (PRIMARY_V4,)),
         ({PRIMARY_V4: "unknown"}, PRIMARY),
-        ({PRIMARY_V4: "down", STANDBY_V4: "unknown"}, (PRIMARY_V6,)),
-        ({PRIMARY_V4: "down", STANDBY_V4: "down"}, (PRIMARY_V6,)),
+        ({PRIMARY_V4: "down", STANDBY_V4: "unknown"}, PRIMARY),
+        ({PRIMARY_V4: "down", STANDBY_V4: "down"}, PRIMARY),
         ({PRIMARY_V4: "down", STANDBY_V6: "down"}, (STANDBY_V4,)),
     ],
 )
