@@ -1,10 +1,7 @@
-"""The benchmark tests/bench/peers runs, and counts correctly."""
+"""The benchmark "peers" counts correctly."""
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 from collections.abc import Sequence
 
 import dns.flags
@@ -13,8 +10,9 @@ import dns.rcode
 import dns.rrset
 import pytest
 
+from tests.bench.output import render_markdown_table
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
-from tests.bench.side_by_side.figures import Measurements, render_markdown_table, table_rows
+from tests.bench.side_by_side.figures import Measurements, table_rows
 from tests.bench.side_by_side.observer import (
     MalformedResponse,
     ResponseObserver,
@@ -94,19 +92,8 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
     )
     for failure_kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
         measurements.withdrawal_times_s_by_kind[failure_kind].append(0.5)
-    table = render_markdown_table(list(table_rows({"dnslb + BIND": measurements.to_json()})))
+    table = render_markdown_table(list(table_rows({"dnslb + BIND": measurements.summarize()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
     assert len(labels) > 8
     assert [label for label in labels if f"\n{label} | " not in page] == []
-
-
-@pytest.mark.long
-def test_benchmark_measures_the_installed_programs() -> None:
-    command = [sys.executable, ROOT / "tests/bench/peers", "--rounds=2", "--interval=1", "--json"]
-    result = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
-    (interval_results,) = json.loads(result.stdout)["intervals"]
-    dnslb_results = interval_results["programs"]["dnslb + BIND"]
-    assert dnslb_results["deaths"] >= 40
-    assert dnslb_results["never_left_dns"] == 0
-    assert dnslb_results["answers_without_a_healthy_address"] == 0

@@ -1,34 +1,26 @@
-"""Measures the prober, compared with the minimum that trio needs for the same connections.
+"""CPU time of TCP and HTTP checks, and how many one core can run.
 
-    python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
+dnslb checks each endpoint once a second, including its state, votes and reports. One baseline
+starts a trio task with a timeout for each check. The other makes the same system calls in a bare
+epoll loop, which is nearly all kernel time. The server is another process on loopback.
 
-``measure_trio_baseline`` is one task that connects, waits until writable and closes, sequentially
-at the given rate; with ``--http`` it also sends a request and reads the response. ``task`` starts a
-task with a timeout for each check. ``epoll`` makes the same calls concurrently without trio, which
-is nearly all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of
-them), including state, votes and reports. Costs are this process's CPU time per check, including
-the kernel. ``gap`` is the time between two checks of one endpoint, as a multiple of its interval.
-Targets are on loopback, served by a separate process. With ``--http`` it closes each connection.
-With ``--held`` it keeps them open, and each endpoint has its own address, so the prober keeps an
-idle connection to each. The last figures are the cost of idle connections, and of losing all of
-them at once.
+    tcp    connect and close
+    http   one request, after which the server closes the connection
+    held   one request; dnslb also keeps an idle connection to each endpoint
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
-import functools
 import os
-import resource
 import select
 import socket
 import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 import trio
@@ -38,19 +30,12 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
 from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.idle_connections import IdleConnectionManager
 from dnslb.sources.prober.prober import Prober
-from dnslb.sources.prober.result import CheckResult, RunningCheck
-from dnslb.sources.prober.scheduling.probe import Check
-from dnslb.sources.prober.scheduling.schedule import CheckScheduler
+from tests.bench.options import bounded
+from tests.bench.output import Table, print_progress
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-
-
-RUN_DURATION_S_MAX = 60.0
-CHECKS_PER_S_MAX = 30_000
+SMALLEST = "--rates 100 --seconds 2"
+CHECK_KINDS = ("tcp", "http", "held")
 WARM_UP_S = 2.5
 BATCH_SIZE = 50
 Protocol = Literal["tcp", "http"]
@@ -61,7 +46,6 @@ listener = socket.socket()
 listener.bind(("127.0.0.1", 0))
 listener.listen(4096)
 print(listener.getsockname()[1], flush=True)
-kept = []
 answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"
 while True:
     connection = listener.accept()[0]
@@ -70,10 +54,7 @@ while True:
             connection.sendall(answer)
     except ConnectionResetError:
         pass
-    if "keep" in sys.argv:
-        kept.append(connection)
-    else:
-        connection.close()
+    connection.close()
 """
 
 KEEPALIVE_SCRIPT = r"""
@@ -123,23 +104,14 @@ class RunCost(NamedTuple):
 
 
 @contextlib.contextmanager
-def running_listener(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
-    """Start a target process, and provide its port.
-
-    By default it accepts and closes. ``mode`` is "keep" to keep connections open, "http" to respond
-    before closing, or "held" to respond and keep them open.
-    """
-    command = [
-        sys.executable,
-        "-S",
-        "-c",
-        KEEPALIVE_SCRIPT if mode == "held" else LISTENER_SCRIPT,
-        mode,
-    ]
+def running_listener(kind: str) -> Iterator[int]:
+    """Start the server for one of `CHECK_KINDS`, and yield its port."""
+    script = KEEPALIVE_SCRIPT if kind == "held" else LISTENER_SCRIPT
+    command = [sys.executable, "-S", "-c", script, kind]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
-            yield int(process.stdout.readline()), process
+            yield int(process.stdout.readline())
         finally:
             process.kill()
 
@@ -168,18 +140,13 @@ async def connect_with_timeout(port: int, protocol: str) -> None:
         await connect_bare(port, protocol)
 
 
-async def measure_trio_baseline(
-    port: int, protocol: str, rate: int, duration_s: float, *, use_tasks: bool
-) -> RunCost:
+async def measure_trio_baseline(port: int, protocol: str, rate: int, duration_s: float) -> RunCost:
     check_count = int(rate * duration_s)
     start_at, start_cpu_s = trio.current_time(), time.process_time()
     async with trio.open_nursery() as nursery:
         for index in range(check_count):
             await trio.sleep_until(start_at + index / rate)
-            if use_tasks:
-                nursery.start_soon(connect_with_timeout, port, protocol)
-            else:
-                await connect_bare(port, protocol)
+            nursery.start_soon(connect_with_timeout, port, protocol)
     return RunCost(check_count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
 
 
@@ -207,29 +174,8 @@ def measure_epoll_baseline(port: int, protocol: str, rate: int, duration_s: floa
     return RunCost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
 
 
-class TimingCheckRunner(CheckRunner[Check]):
-    """Checks that note when each starts."""
-
-    start_times_by_check: dict[Check, float]
-    interval_ratios: list[float]
-
-    def start(
-        self, key: Check, monitor: Monitor, names: Collection[str] = ()
-    ) -> RunningCheck | CheckResult:
-        now, start_times_by_check = time.monotonic(), self.start_times_by_check
-        if key in start_times_by_check:
-            self.interval_ratios.append((now - start_times_by_check[key]) / monitor.interval_s)
-        start_times_by_check[key] = now
-        return super().start(key, monitor, names)
-
-
 def make_monitors(
-    port: int,
-    count: int,
-    interval_s: float,
-    protocol: Protocol = "tcp",
-    *,
-    distinct_hosts: bool = False,
+    port: int, count: int, protocol: Protocol, *, distinct_hosts: bool
 ) -> MonitorList:
     """Return ``count`` monitors of one listener, at different addresses if ``distinct_hosts``."""
     hosts = (
@@ -237,24 +183,16 @@ def make_monitors(
     )
     return MonitorList(
         tuple(
-            Monitor(protocol, host, port, interval_s=interval_s, host_header=f"n{index}")
+            Monitor(protocol, host, port, interval_s=1.0, host_header=f"n{index}")
             for index, host in enumerate(hosts)
         ),
         (),
     )
 
 
-async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunCost, str]:
-    gaps: list[float] = []
-
-    def make_runner(
-        nursery: trio.Nursery, trust_store: TrustStore, wake: Callable[[], None]
-    ) -> TimingCheckRunner:
-        runner = TimingCheckRunner(nursery, trust_store, wake)
-        runner.start_times_by_check, runner.interval_ratios = {}, gaps
-        return runner
-
-    prober = Prober("bench", open_backend=make_runner)
+async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunCost, int]:
+    """Return the cost, and the number of checks that did not pass."""
+    prober = Prober("bench")
     watched_monitors = Watchable(monitors)
     all_checked_event = trio.Event()
 
@@ -266,8 +204,7 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunC
         nursery.start_soon(prober.run, on_report, watched_monitors)
         await all_checked_event.wait()
         await trio.sleep(WARM_UP_S)
-        gaps.clear()
-        initial_start_count, initial_skip_count = prober.counts.started, prober.counts.skipped_count
+        initial_start_count = prober.counts.started
         start_at, start_cpu_s = trio.current_time(), time.process_time()
         await trio.sleep(duration_s)
         cost = RunCost(
@@ -275,128 +212,43 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunC
             time.process_time() - start_cpu_s,
             trio.current_time() - start_at,
         )
-        idle_count = prober.idle_count
         nursery.cancel_scope.cancel()
-    gaps.sort()
-    note = (
-        f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
-        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped_count - initial_skip_count}  "
-        f"not good {prober.counts.failed + prober.counts.inconclusive_count}  "
-        f"in flight at most {prober.counts.in_flight_peak}  held {idle_count}"
+    return cost, prober.counts.failed + prober.counts.inconclusive_count
+
+
+def measure(kind: str, rate: int, duration_s: float) -> list[str]:
+    protocol: Protocol = "tcp" if kind == "tcp" else "http"
+    with running_listener(kind) as port:
+        task_cost = trio.run(measure_trio_baseline, port, protocol, rate, duration_s)
+        epoll_cost = measure_epoll_baseline(port, protocol, rate, duration_s)
+        monitors = make_monitors(port, rate, protocol, distinct_hosts=kind == "held")
+        cost, failed_count = trio.run(measure_prober, monitors, duration_s)
+    return [
+        f"{rate:,} {kind}",
+        f"{cost.checks / cost.wall_s:,.0f}",
+        str(failed_count),
+        f"{cost.core_share:.0%}",
+        *(f"{each.us_per_check:.0f} µs" for each in (cost, task_cost, epoll_cost)),
+    ]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--checks", nargs="+", choices=CHECK_KINDS, default=CHECK_KINDS)
+    parser.add_argument(
+        "--rates",
+        type=bounded(int, BATCH_SIZE, 20_000),
+        nargs="+",
+        default=[1000, 10_000],
+        help="checks per second (default: 1000 10000)",
     )
-    return cost, note
+    parser.add_argument("--seconds", type=bounded(float, 1, 60), default=4, help="default 4")
 
 
-def measure_monitor_switch_ms(monitor_count: int) -> dict[str, float]:
-    """Return how long adopting ``monitor_count`` monitors at once blocks the event loop."""
-    schedule = CheckScheduler(concurrency=1000)
-    monitor_list, equal_list = (
-        make_monitors(1, monitor_count, 30.0),
-        make_monitors(1, monitor_count, 30.0),
-    )
-    operations_by_name: dict[str, Callable[[], object]] = {
-        "expect 500 of them": lambda: schedule.prepare_probes(monitor_list.monitors[:500], 0.0),
-        "expect the rest": lambda: schedule.prepare_probes(monitor_list.monitors[500:], 0.0),
-        "adopt": lambda: schedule.set_monitors(monitor_list, 0.0),
-        "adopt again": lambda: schedule.set_monitors(equal_list, 1.0),
-        "void": lambda: schedule.discard_in_flight(2.0),
-    }
-    times_ms_by_name = {}
-    for name, operation in operations_by_name.items():
-        began_at = time.perf_counter()
-        operation()
-        times_ms_by_name[name] = (time.perf_counter() - began_at) * 1e3
-    return times_ms_by_name
-
-
-def memory_kb() -> int:
-    """Return this process's current memory use."""
-    page_count = int(Path("/proc/self/statm").read_text().split()[1])
-    return page_count * resource.getpagesize() // 1024
-
-
-async def measure_idle_connections(count: int) -> str:
-    """Measure ``count`` idle connections, and then the failure of their server."""
-    with running_listener("keep") as (port, server_process), select.epoll() as epoll:
-        # Another port each time, as far as `IdleConnectionManager` knows.
-        monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
-        idle_connections = IdleConnectionManager[Monitor](epoll, count)
-        initial_rss_kb = memory_kb()
-        for monitor in monitors:
-            request = idle_connections.begin(monitor, monitor, monitor.port)
-            sock = socket.create_connection(("127.0.0.1", port))
-            sock.setblocking(False)
-            idle_connections.keep(request, monitor, sock)
-            idle_connections.end(request, True)
-        used_kb = memory_kb() - initial_rss_kb
-        server_process.kill()
-        server_process.wait()
-        closed_count, cpu_s = 0, time.process_time()
-        while closed_count < count:
-            closed_count += sum(
-                idle_connections.handle_readable(fd) is not None for fd, _ in epoll.poll(1, 128)
-            )
-        cpu_s = time.process_time() - cpu_s
-        return f"{count} held connections: {used_kb / 1024:.1f} MB; all lost: {cpu_s:.2f} s of CPU"
-
-
-def print_row(
-    rate: int, name: str, cost: RunCost, baseline: RunCost | None, note: str = ""
-) -> None:
-    ratio = f"{cost.us_per_check / baseline.us_per_check:5.2f} ×" if baseline else "       "
-    print(
-        f"{rate:6} /s  {name:7} {cost.us_per_check:6.0f} µs a check {ratio}  "
-        f"{cost.core_share:6.1%} of a core  {cost.checks / cost.wall_s:7.0f} /s reached  {note}",
-        flush=True,
-    )
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--http", action="store_true", help="instead of tcp checks")
-    parser.add_argument("--held", action="store_true", help="http, and connections are held")
-    parser.add_argument("--seconds", type=float, default=4.0)
-    parser.add_argument("--interval", type=float, default=1.0)
-    parser.add_argument("--rates", type=int, nargs="+", default=[1000, 2000, 4000, 8000, 12000])
-    args = parser.parse_args()
-    duration_s = min(args.seconds, RUN_DURATION_S_MAX)
-    protocol: Protocol = "http" if args.http or args.held else "tcp"
+def run(options: argparse.Namespace) -> Iterator[Table]:
     raise_descriptor_limit()
-    with running_listener("held" if args.held else protocol) as (port, _):
-        for rate in (min(rate, CHECKS_PER_S_MAX) for rate in args.rates):
-            baseline = trio.run(
-                functools.partial(
-                    measure_trio_baseline, port, protocol, rate, duration_s, use_tasks=False
-                )
-            )
-            print_row(rate, "bare", baseline, None)
-            task_cost = trio.run(
-                functools.partial(
-                    measure_trio_baseline, port, protocol, rate, duration_s, use_tasks=True
-                )
-            )
-            print_row(rate, "task", task_cost, baseline)
-            print_row(
-                rate, "epoll", measure_epoll_baseline(port, protocol, rate, duration_s), baseline
-            )
-            monitor_count = int(rate * args.interval)
-            monitors = make_monitors(
-                port, monitor_count, args.interval, protocol, distinct_hosts=args.held
-            )
-            cost, note = trio.run(measure_prober, monitors, duration_s)
-            print_row(rate, "prober", cost, baseline, note)
-    summary = ", ".join(
-        f"{name} {ms:.1f} ms" for name, ms in measure_monitor_switch_ms(10_000).items()
-    )
-    print(f"10,000 monitors: {summary}")
-    print(
-        trio.run(
-            measure_idle_connections,
-            min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100),
-        )
-    )
-    print(f"peak memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")
-
-
-if __name__ == "__main__":
-    main()
+    rows = [["per second", "reached", "failed", "of a core", "dnslb", "trio tasks", "epoll loop"]]
+    for kind in options.checks:
+        for rate in options.rates:
+            print_progress(f"{rate} {kind} checks per second")
+            rows.append(measure(kind, rate, options.seconds))
+    yield Table("Checks, and the CPU time of each", rows)

@@ -1,10 +1,8 @@
-"""Measures the failover of 100 names while dnslb gets only a small share of a core.
-
-    python tests/bench/bench_short_of_cpu.py [--shares 10 5] [--setups single] [--baseline WHEEL]
+"""Failover of 100 names while dnslb gets only a small share of a core.
 
 Each name has three HTTP checks per second, one on each of three servers. One server then returns
 503. The goal is that its address leaves all names within 20 s with 10% of a core, and within 60 s
-with 5%, and that no healthy address is withdrawn. Reported, not asserted.
+with 5%, and that no healthy address is withdrawn.
 
 Each instance is stopped for the rest of every 100 ms once it has used its share, as under a
 container's CPU limit. That takes signals instead of a cgroup, so it needs no privileges.
@@ -13,38 +11,30 @@ container's CPU limit. That takes signals instead of a cgroup, so it needs no pr
 from __future__ import annotations
 
 import argparse
-import multiprocessing
-import os
-import signal
 import socket
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from multiprocessing.synchronize import Event
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-
 from dnslb.net.dns.wire import encode_query
+from tests.bench.cpu_limit import limited_cpu
+from tests.bench.options import bounded
+from tests.bench.output import Table, print_progress
 from tests.bench.side_by_side.baseline import add_baseline_option, with_baselines
-from tests.bench.side_by_side.command import describe_machine, parse_bounded_count, print_progress
-from tests.bench.side_by_side.figures import render_text_table
 from tests.bench.side_by_side.programs import CheckWorkload, Dnslb, DnslbCluster, Site, cpu_s
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.system.ports import HOST
 
+SMALLEST = "--shares 50 --setups single wan --rounds 1"
 ZONE = "example.org"
 NAMES = [f"n{number}.{ZONE}" for number in range(1, 101)]
 FAILING_ADDRESS = "127.0.0.22"
 HEALTHY_ADDRESSES = ("127.0.0.21", "127.0.0.23")
 ADDRESSES = (FAILING_ADDRESS, *HEALTHY_ADDRESSES)
-PERIOD_S = 0.1
-"""The period of the CPU limit; Kubernetes and systemd use the same."""
-STEP_S_MIN = 0.001
 POLL_S = 0.5
 SETTLE_S = 15.0
 """How long the limit applies before the server fails."""
@@ -93,48 +83,6 @@ class Measurement(NamedTuple):
     """The most healthy addresses that were missing from DNS at once."""
     used_share: float
     """The largest share of a core that an instance really used between failure and failover."""
-
-
-def limit_cpu(pid: int, share: float, is_done: Event) -> None:
-    """Keep a process to ``share`` of a core.
-
-    This process may wake up later than a kernel would. What the other overdraws meanwhile is
-    taken from the next periods, but at most half of each, so that it is never stopped for long.
-    """
-    parent_pid = os.getppid()
-    quota_s = share * PERIOD_S
-    earned_cpu_s = cpu_s(pid)
-    period_end = time.monotonic()
-    try:
-        while not is_done.is_set() and os.getppid() == parent_pid:
-            period_end += PERIOD_S
-            earned_cpu_s = min(earned_cpu_s, cpu_s(pid)) + quota_s
-            allowed_cpu_s = max(earned_cpu_s, cpu_s(pid) + quota_s / 2)
-            while time.monotonic() < period_end:
-                left_cpu_s = allowed_cpu_s - cpu_s(pid)
-                os.kill(pid, signal.SIGCONT if left_cpu_s > 0 else signal.SIGSTOP)
-                step_s = max(left_cpu_s, STEP_S_MIN) if left_cpu_s > 0 else PERIOD_S
-                time.sleep(max(0.0, min(step_s, period_end - time.monotonic())))
-    finally:
-        os.kill(pid, signal.SIGCONT)
-
-
-@contextmanager
-def limited_cpu(pids: Sequence[int], share: float) -> Iterator[None]:
-    is_done = multiprocessing.Event()
-    limiters = []
-    try:
-        for pid in pids:
-            limiter = multiprocessing.Process(target=limit_cpu, args=(pid, share, is_done))
-            limiter.start()
-            limiters.append(limiter)
-            # The periods of different machines are not aligned.
-            time.sleep(PERIOD_S / len(pids))
-        yield
-    finally:
-        is_done.set()
-        for limiter in limiters:
-            limiter.join()
 
 
 def count_published(port: int) -> tuple[int, int]:
@@ -210,24 +158,26 @@ def format_row(title: str, percent: float, runs: Sequence[Measurement]) -> list[
     return [
         title,
         f"{percent:g}%",
-        f"{statistics.mean(run.used_share for run in runs):.1%}",
+        f"{statistics.mean(r.used_share for r in runs):.1%}",
         f"{', '.join(times)} s",
-        str(max(run.missing_count for run in runs)),
+        str(max(r.missing_count for r in runs)),
     ]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    add_baseline_option(parser)
+def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--shares", nargs="+", type=float, default=[10, 5], help="percent of a core (default 10 5)"
+        "--shares",
+        nargs="+",
+        type=bounded(float, 1, 100),
+        default=[10, 5],
+        help="percent of a core (default 10 5)",
     )
     parser.add_argument("--setups", nargs="+", choices=SETUPS, default=[*SETUPS])
-    parser.add_argument("--rounds", type=parse_bounded_count, default=3, help="default 3")
-    options = parser.parse_args()
-    if not all(1 <= percent <= 100 for percent in options.shares):
-        parser.error("--shares must be between 1 and 100")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    parser.add_argument("--rounds", type=bounded(int, 1, 10), default=3, help="default 3")
+    add_baseline_option(parser)
+
+
+def run(options: argparse.Namespace) -> Iterator[Table]:
     chosen = [SETUPS[name] for name in options.setups]
     table = [["", "limit", "used", "failover in each round", "healthy addresses withdrawn"]]
     with with_baselines(chosen, options.baseline) as program_classes:
@@ -236,9 +186,4 @@ def main() -> None:
                 print_progress(f"{program_class.title} with {percent:g}% of a core")
                 runs = [measure(program_class, percent / 100) for _ in range(options.rounds)]
                 table.append(format_row(program_class.title, percent, runs))
-    print(f"{describe_machine()}. Load average {os.getloadavg()[1]:.1f}.\n")
-    print(render_text_table(table))
-
-
-if __name__ == "__main__":
-    main()
+    yield Table(f"{len(NAMES)} names, with a CPU limit for each instance", table)

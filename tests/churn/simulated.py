@@ -12,7 +12,7 @@ import trio
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
-from tests.churn.workload import REALISTIC, ZONE, Churn
+from tests.churn.workload import ZONE, Churn
 from tests.generated import io_doubles
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.name_servers import values_at
@@ -40,7 +40,7 @@ def run_simulated_churn(
     scenario = Scenario(
         1, names, members=member_count, raft_profile="wan", journal=True, guard=False
     )
-    churn = Churn(directory / "churn.json", REALISTIC, 80, interval_s)
+    churn = Churn(directory / "churn.json", interval_s)
     clock = io_doubles.JumpingClock()
     simulation = Simulation(GroundTruth(scenario, clock.current_time), directory)
 

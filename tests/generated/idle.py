@@ -1,6 +1,6 @@
 """Counts the wake-ups of idle members in simulated time: ``python -m tests.generated.idle COUNT``.
 
-The installation is that of `bench_idle.py`: 66 healthy web servers, checked once per second. The
+The installation is that of tests/bench/peers: 66 healthy web servers, checked once per second. The
 output is JSON with the rates per second of each member. Checks and messages take no time here, so
 a real member is also woken by their responses.
 """

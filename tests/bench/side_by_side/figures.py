@@ -1,4 +1,4 @@
-"""Formats the measurements as a table and as JSON, with the ratios first."""
+"""Formats the measurements as a table, with the ratios first."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Measurements:
     cores: list[float] = field(default_factory=list)
     resident_mb: list[float] = field(default_factory=list)
 
-    def to_json(self) -> dict[str, Any]:
+    def summarize(self) -> dict[str, Any]:
         unanswered_s, missing_s, republished_s = (
             statistics.median(column) for column in zip(*self.restart, strict=True)
         )
@@ -45,7 +45,6 @@ class Measurements:
             "never_left_dns": self.failures_per_kind * len(self.withdrawal_times_s_by_kind)
             - sum(map(len, self.withdrawal_times_s_by_kind.values())),
             "answers": self.counts.response_count,
-            "unanswered": self.counts.query_count - self.counts.response_count,
             "answers_without_a_healthy_address": self.counts.healthy_missing_count,
             "answers_with_a_dead_address_again": self.counts.down_republished_count,
             "restart": {
@@ -66,12 +65,11 @@ def summarize_durations(durations_s: Sequence[float]) -> dict[str, float]:
         "n": len(sorted_times),
         "median_s": round(statistics.median(sorted_times), 3),
         "p90_s": round(sorted_times[int(0.9 * (len(sorted_times) - 1) + 0.5)], 3),
-        "max_s": round(sorted_times[-1], 3),
     }
 
 
 def table_rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
-    """Return a table of `Figures.to_json` by title: the header, then one line for each figure.
+    """Return a table of `Measurements.summarize` by title: the header, then a row for each figure.
 
     Ratios are relative to the first program.
     """
@@ -132,14 +130,3 @@ def _with_ratios(values: Sequence[float | None], texts: Sequence[str]) -> list[s
 
 def _format_seconds(duration_s: float) -> str:
     return f"{duration_s:.2f} s" if duration_s >= 0.005 else "0"
-
-
-def render_text_table(table: Sequence[Sequence[str]]) -> str:
-    widths = [max(len(row[column]) for row in table) for column in range(len(table[0]))]
-    lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in table)
-    return "\n".join(lines)
-
-
-def render_markdown_table(table: Sequence[Sequence[str]]) -> str:
-    header, *body_rows = ("| " + " | ".join(row) + " |" for row in table)
-    return "\n".join([header, "|" + "---|" * len(table[0]), *body_rows]).replace("|  |", "| |")

@@ -53,16 +53,6 @@ class NetworkNamespace:
     def restore(self, address: str) -> None:
         self._send_command(f"rule delete from {address} priority 50 blackhole")
 
-    def drop_packets(self, network: str, percent: int) -> None:
-        """Drop a random share of the packets to and from ``network``."""
-        rules = "".join(
-            f"ip {end} {network} numgen random mod 100 < {percent} drop\n"
-            for end in ("saddr", "daddr")
-        )
-        chain = f"chain input {{\ntype filter hook input priority 0\n{rules}}}\n"
-        table = f"table ip loss {{\n{chain}}}\n"
-        subprocess.run(["nft", "-f", "-"], input=table, text=True, check=True)
-
     def _send_command(self, line: str) -> None:
         assert self._ip_process.stdin is not None
         self._ip_process.stdin.write(f"{line}\n")

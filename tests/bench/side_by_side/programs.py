@@ -154,18 +154,6 @@ def _read_version(*command: str) -> str:
     return match[0] if match else "unknown"
 
 
-class BareChecker(Program):
-    """`bare_checker.py`, the baseline that no program can beat."""
-
-    title = "bare checker"
-
-    def commands(self) -> list[list[str]]:
-        script_path, task = Path(__file__).with_name("bare_checker.py"), self.workload
-        arguments = [script_path, self.port, task.port, task.interval_s]
-        arguments += [",".join(site.addresses) for site in task.sites]
-        return [[sys.executable, "-I", "-S", *map(str, arguments)]]
-
-
 class Dnslb(Program):
     """dnslb with default settings, which writes to BIND."""
 
@@ -177,9 +165,7 @@ class Dnslb(Program):
 
     @classmethod
     def version(cls) -> str:
-        from dnslb import __version__
-
-        return f"dnslb {__version__}, BIND {_read_version(find_program('named', 'bind9'), '-v')}"
+        return f"BIND {_read_version(find_program('named', 'bind9'), '-v')}"
 
     def commands(self) -> list[list[str]]:
         named_path = find_program("named", "bind9")

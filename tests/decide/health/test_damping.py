@@ -12,8 +12,8 @@ from dnslb.decide.health.damping import (
 )
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
-from tests.bench.bench_flapping import PATTERNS_BY_NAME, count_dns_changes
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.health.flapping_patterns import PATTERNS_BY_NAME, count_dns_changes
 
 IMMEDIATE_RECOVERY_POLICY = Policy(returns_at_once=True)
 START_TIME = Now(1000.0, 1000.0, 1_700_000_000.0)
@@ -248,5 +248,5 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
 
 @pytest.mark.slow
 def test_flapping_patterns_cause_at_most_130_dns_changes() -> None:
-    """0.2.0 changed it 197 times, as this bench shows with its wheel."""
+    """0.2.0 changed it 197 times."""
     assert sum(map(count_dns_changes, PATTERNS_BY_NAME.values())) <= 130

@@ -1,51 +1,28 @@
-"""Measures dnslb beside gdnsd and PowerDNS, which check the same endpoints at the same time.
-
-It installs nothing: a program that is not found is left out. Everything runs on loopback. As root,
-it runs in its own network namespace, and also measures unreachable hosts.
-"""
+"""One round of the comparison: all programs see the same failures at the same time."""
 
 from __future__ import annotations
 
-import argparse
-import json
-import os
-import platform
 import random
-import resource
-import signal
-import sys
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from itertools import cycle
 from pathlib import Path
-from typing import Any
 
-from tests.bench.side_by_side.baseline import add_baseline_option, with_baselines
 from tests.bench.side_by_side.endpoints import (
-    CLOSED_LISTENER,
-    KILLED_PROCESS,
-    UNREACHABLE_HOST,
     Endpoint,
     WebServerProcess,
 )
 from tests.bench.side_by_side.figures import (
     Measurements,
-    render_markdown_table,
-    render_text_table,
-    table_rows,
 )
-from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
+from tests.bench.side_by_side.network import NetworkNamespace
 from tests.bench.side_by_side.observer import ResponseObserver
 from tests.bench.side_by_side.programs import (
-    ALL_PROGRAMS,
     CheckWorkload,
-    DnslbCluster,
     Program,
-    ProgramNotFound,
     Site,
 )
 from tests.bench.side_by_side.watch import DnsWatcher
@@ -61,8 +38,6 @@ FAILURE_GAP_RANGE_S = (2.0, 3.0)
 OUTAGE_S, RECOVERY_SPREAD_S = 4.0, 1.0
 READY_TIMEOUT_S, RECOVERY_TIMEOUT_S, RESTART_WATCH_S = 90.0, 30.0, 2.5
 SETTLE_S, IDLE_S = 1.0, 4.0
-ROUNDS_MAX = 10
-BACKGROUND_CPU_LOAD_MAX = 0.3
 
 
 def last_octet(address: str) -> int:
@@ -235,48 +210,6 @@ class BenchmarkRound:
             )
 
 
-def machine_busy_s() -> float:
-    """Return the CPU time that all processes of the machine have used."""
-    cpu_ticks = [int(field) for field in Path("/proc/stat").read_text().split("\n")[0].split()[1:9]]
-    return (sum(cpu_ticks) - cpu_ticks[3] - cpu_ticks[4]) / os.sysconf("SC_CLK_TCK")
-
-
-def own_cpu_s() -> float:
-    """Return the CPU time of this process and of its finished children."""
-    usages = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
-    return sum(usage.ru_utime + usage.ru_stime for usage in usages)
-
-
-def describe_machine() -> str:
-    models = [
-        line.partition(":")[2].strip()
-        for line in Path("/proc/cpuinfo").read_text().splitlines()
-        if line.startswith("model name")
-    ]
-    model = models[0] if models else platform.machine()
-    n_cores = len(os.sched_getaffinity(0))
-    return (
-        f"{n_cores} cores ({model}), Linux {platform.release()}, Python {platform.python_version()}"
-    )
-
-
-def find_installed_programs(
-    programs: Sequence[type[Program]],
-) -> tuple[list[type[Program]], list[str], list[str]]:
-    """The programs that were found, their versions, and why others are left out."""
-    installed_programs: list[type[Program]] = []
-    versions, skip_notes = [], []
-    for program in programs:
-        try:
-            version = program.version()
-            if version not in versions:
-                versions.append(version)
-            installed_programs.append(program)
-        except ProgramNotFound as exc:
-            skip_notes.append(f"{program.title} is left out: {exc}")
-    return installed_programs, versions, skip_notes
-
-
 def run_round(
     results_by_program: dict[type[Program], Measurements],
     interval_s: int,
@@ -292,134 +225,3 @@ def run_round(
         task = CheckWorkload(bench_round.sites, bench_round.port, interval_s)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(results_by_program)]
         return bench_round.measure(stack, programs, list(results_by_program.values()))
-
-
-def run_benchmark(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
-    program_classes, versions, notes = find_installed_programs(programs)
-    network, failure_kinds = None, [KILLED_PROCESS, CLOSED_LISTENER]
-    try:
-        network = NetworkNamespace()
-        failure_kinds.append(UNREACHABLE_HOST)
-    except NetworkSetupError as exc:
-        notes.append(f"silent hosts are left out: {exc}")
-    results_by_interval = {
-        i: {c: Measurements() for c in program_classes if c.interval_s_min <= i}
-        for i in args.interval
-    }
-    longest_pause_s = 0.0
-    began_at, start_busy_s, start_cpu_s = time.monotonic(), machine_busy_s(), own_cpu_s()
-    rounds = list(zip(range(args.rounds), cycle(args.interval)))
-    while rounds and any(results_by_interval.values()):
-        round_index, interval_s = rounds[0]
-        print_progress(f"round {round_index + 1} of {args.rounds}, checks every {interval_s} s")
-        try:
-            round_pause_s = run_round(
-                results_by_interval[interval_s],
-                interval_s,
-                failure_kinds,
-                network,
-                args.seed + round_index,
-            )
-        except ProgramError as failure:  # The round is repeated without that program.
-            print_progress(f"{failure}:\n{failure.log}")
-            notes.append(f"{failure}.")
-            results_by_interval = {
-                i: {c: f for c, f in results_by_program.items() if c.title != failure.title}
-                for i, results_by_program in results_by_interval.items()
-            }
-        else:
-            longest_pause_s = max(longest_pause_s, round_pause_s)
-            rounds.pop(0)
-    if not any(results_by_interval.values()):
-        raise SystemExit("\n".join(["nothing was measured", *notes]))
-    elapsed_s = time.monotonic() - began_at
-    other_load = (machine_busy_s() - start_busy_s - (own_cpu_s() - start_cpu_s)) / elapsed_s
-    notes.append(
-        f"Other programs used {max(0.0, other_load):.0%} of a core meanwhile.".replace("%", " %")
-    )
-    if other_load > BACKGROUND_CPU_LOAD_MAX:
-        print_progress("the machine was busy: measure again when it is quiet")
-    if network:
-        network.close()
-    return {
-        "machine": describe_machine(),
-        "versions": versions,
-        "notes": notes,
-        "seconds": round(elapsed_s),
-        "cores_used_by_others": round(max(0.0, other_load), 2),
-        "longest_pause_between_queries_s": round(longest_pause_s, 3),
-        "intervals": [
-            {
-                "interval_s": interval_s,
-                "deaths_of_each_kind": max(
-                    result.failures_per_kind for result in results_by_program.values()
-                ),
-                "programs": {c.title: result.to_json() for c, result in results_by_program.items()},
-            }
-            for interval_s, results_by_program in results_by_interval.items()
-            if any(result.failures_per_kind for result in results_by_program.values())
-        ],
-    }
-
-
-def print_progress(message: str) -> None:
-    print(message, file=sys.stderr, flush=True)
-
-
-def format_report(
-    results: dict[str, Any], format_table: Callable[[Sequence[Sequence[str]]], str]
-) -> str:
-    """Each interval's table, below what it needs to be understood."""
-    parts = [f"{results['machine']}. {'; '.join(results['versions'])}."]
-    parts += results["notes"]
-    for interval in results["intervals"]:
-        interval_s = interval["interval_s"]
-        cadence = "every second" if interval_s == 1 else f"every {interval_s} seconds"
-        parts.append(f"Checks {cadence}, {interval['deaths_of_each_kind']} failures of each kind:")
-        parts.append(format_table(list(table_rows(interval["programs"]))))
-    return "\n\n".join(parts)
-
-
-def parse_bounded_count(text: str) -> int:
-    if not 1 <= int(text) <= ROUNDS_MAX:
-        raise argparse.ArgumentTypeError(f"a number from 1 to {ROUNDS_MAX}")
-    return int(text)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/bench/peers", description=__doc__)
-    parser.add_argument(
-        "--rounds", type=parse_bounded_count, default=4, help="of 45 s each (default 4)"
-    )
-    parser.add_argument(
-        "--interval",
-        type=parse_bounded_count,
-        nargs="+",
-        default=[1, 2],
-        help="seconds between two checks, in turn (default: 1 2; gdnsd takes 2 or more)",
-    )
-    parser.add_argument("--seed", type=int, default=1, help="which endpoints die when (default 1)")
-    parser.add_argument("--cluster", action="store_true", help="also three members of dnslb")
-    add_baseline_option(parser)
-    format_group = parser.add_mutually_exclusive_group()
-    format_group.add_argument("--json", action="store_true", help="for programs")
-    format_group.add_argument(
-        "--markdown", action="store_true", help="as docs/reference/performance.md has it"
-    )
-    args = parser.parse_args()
-    args.interval = list(dict.fromkeys(args.interval))
-    if args.rounds < len(args.interval):
-        parser.error("each interval needs a round")
-    # A shell starts what runs in the background with SIGINT ignored.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    selected_programs = [c for c in ALL_PROGRAMS if args.cluster or c is not DnslbCluster]
-    try:
-        with with_baselines(selected_programs, args.baseline) as programs:
-            results = run_benchmark(args, programs)
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
-    if args.json:
-        print(json.dumps(results, indent=2))
-    else:
-        print(format_report(results, render_markdown_table if args.markdown else render_text_table))

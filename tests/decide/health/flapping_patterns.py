@@ -1,22 +1,14 @@
 """Counts DNS changes for a flapping server, in thirteen patterns of one hour each.
 
-Run: ``python tests/bench/bench_flapping.py [WHEEL]``, also with the wheel of an older release. The
-check schedule and flap damping run in simulated time, so the result is deterministic. The server
-refuses connections while it is down. The exit of its process is detected at once, as with http
-checks.
+The check schedule and flap damping run in simulated time. The server refuses connections while it
+is down. The exit of its process is detected at once, as with http checks.
 """
 
 from __future__ import annotations
 
 import random
-import sys
 from collections.abc import Callable, Iterator
-from dataclasses import fields, replace
 from itertools import repeat
-from pathlib import Path
-
-if __name__ == "__main__":
-    sys.path.insert(0, sys.argv[1] if sys.argv[1:] else str(Path(__file__).resolve().parents[2]))
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.decide.health.damping import FlapDamper
@@ -30,7 +22,6 @@ from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 
 HOUR_S = 3600.0
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
-HTTP_503_RESULT = CheckResult(False, decode_reason("status 503"))
 FlapPattern = Callable[[random.Random], Iterator[tuple[float, float]]]
 """The alternating durations for which a server is up and down."""
 
@@ -73,15 +64,9 @@ PATTERNS_BY_NAME: dict[str, FlapPattern] = {
 }
 
 
-def default_policy() -> Policy:
-    """Return the policy of a configuration without `up-after`, which 0.2.0 does not have."""
-    has_field = "returns_at_once" in {field.name for field in fields(Policy)}
-    return replace(Policy(), returns_at_once=True) if has_field else Policy()
-
-
-def count_dns_changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
+def count_dns_changes(pattern: FlapPattern) -> int:
     """Count how often a long-published address enters or leaves DNS in an hour."""
-    policy, rng = policy or default_policy(), random.Random(1)
+    policy, rng = Policy(returns_at_once=True), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
     schedule, damper = CheckScheduler(10), FlapDamper()
     schedule.set_monitors(MonitorList((monitor,), ()), 0.0)
@@ -122,16 +107,3 @@ def _transitions(
         yield time_s, False
         yield time_s + down_s, True
         time_s += down_s + up_s
-
-
-def main() -> None:
-    total_changes = 0
-    for name, pattern in PATTERNS_BY_NAME.items():
-        change_count = count_dns_changes(pattern)
-        total_changes += change_count
-        print(f"{change_count:5} {name}")
-    print(f"{total_changes:5} changes of DNS in all")
-
-
-if __name__ == "__main__":
-    main()

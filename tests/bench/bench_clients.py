@@ -1,22 +1,31 @@
-#!/usr/bin/env python3
-"""Measure what clients behind a caching resolver experience during a failover.
+"""Failed and slow requests of clients behind a caching resolver during a failover.
 
-Run as root, with dnslb, named, unbound, curl and ip on the PATH; it takes about 90 s. Everything
-runs in private network, mount and PID namespaces, so no packet leaves and no process survives.
-docs/failover-time.md describes the method.
+It needs root, and takes about 90 s. Everything runs in private network, mount and PID namespaces,
+so no packet leaves and no process survives. docs/internals/measurements.md describes the method.
 """
 
+from __future__ import annotations
+
+import argparse
+import json
 import os
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
+from tests.bench.options import bounded
+from tests.bench.output import Table
+from tests.programs import require_program
+from tests.system.faults.network import require_namespaces
+
+SMALLEST = "--rounds 1 --ttl 5"
 FAILURES = ("refused", "unreachable", "http-502", "standby")
-REPEATS, REQUESTS, GAP_S = 3, 32, 2
-CASES = [(f"{kind}-{n}", kind) for kind in FAILURES for n in range(REPEATS)]
+GAP_S = 2
 IN_SERVERS = "nsenter --net=servers"
 
 WEB = """
@@ -50,7 +59,6 @@ bind-server = "127.0.0.1"
 bind-key-file = "key"
 state-dir = "state"
 control-socket = "socket"
-ttl = 60
 [guard]  # the cases are independent, but together they exceed the default limit
 max-withdraw-total = "100%"
 [lb]
@@ -66,7 +74,7 @@ tsig-keygen k >key
 """
 
 
-def run(command: str) -> str:
+def shell(command: str) -> str:
     return subprocess.check_output(["sh", "-ec", command], text=True)
 
 
@@ -76,7 +84,7 @@ def start(command: str) -> subprocess.Popen[bytes]:
 
 
 def addresses(name: str, server: str = "127.0.0.1") -> set[str]:
-    return set(run(f"dig +short +time=1 @{server} {name}.example.org || true").split())
+    return set(shell(f"dig +short +time=1 @{server} {name}.example.org || true").split())
 
 
 def request(name: str, failed_at: float, number: int) -> tuple[bool, float, float]:
@@ -88,21 +96,23 @@ def request(name: str, failed_at: float, number: int) -> tuple[bool, float, floa
     return done.returncode == 0, began - failed_at, time.monotonic() - began
 
 
-def measure(index: int, server: subprocess.Popen[bytes]) -> str:
+def measure(
+    request_count: int, index: int, case: tuple[str, str], server: subprocess.Popen[bytes]
+) -> list[str]:
     """Fail the first server of one case, and return its row of the result table."""
-    (name, kind), address = CASES[index], f"10.2.{index}.1"
+    (name, kind), address = case, f"10.2.{index}.1"
     time.sleep(index * 0.9)  # spreads the failures over the phases of the checks
     assert address in addresses(name, "127.0.0.2")  # fills the resolver's cache
     failed_at = time.monotonic()
     if kind == "unreachable":
-        run(f"{IN_SERVERS} ip addr del {address}/32 dev lo")
+        shell(f"{IN_SERVERS} ip addr del {address}/32 dev lo")
     elif kind == "http-502":
         Path(address).touch()
     else:
         server.kill()
         server.wait()
-    with ThreadPoolExecutor(REQUESTS) as pool:
-        pending = [pool.submit(request, name, failed_at, n) for n in range(REQUESTS)]
+    with ThreadPoolExecutor(request_count) as pool:
+        pending = [pool.submit(request, name, failed_at, n) for n in range(request_count)]
         while address in addresses(name):
             assert time.monotonic() < failed_at + 60, f"{name} was not withdrawn"
             time.sleep(0.1)
@@ -110,47 +120,66 @@ def measure(index: int, server: subprocess.Popen[bytes]) -> str:
     results = [future.result() for future in pending]
     failed = [began for ok, began, _ in results if not ok]
     slow = [took for ok, _, took in results if ok and took > 1]
-    return (
-        f"{name:14} withdrawn after {withdrawn_s:4.1f} s; "
-        f"{len(failed):2} of {REQUESTS} failed, the last at {max(failed, default=0):2.0f} s; "
-        f"{len(slow):2} slow, up to {max(slow, default=0):.1f} s"
-    )
+    return [
+        name,
+        f"{withdrawn_s:.1f} s",
+        f"{len(failed)} of {request_count}",
+        f"{max(failed):.0f} s" if failed else "",
+        str(len(slow)),
+        f"{max(slow):.1f} s" if slow else "",
+    ]
 
 
-def experiment() -> None:
+def experiment(round_count: int, ttl_s: int) -> list[list[str]]:
+    """Run all cases at once in the current directory and namespaces, and return their rows."""
+    cases = [(f"{kind}-{n}", kind) for kind in FAILURES for n in range(round_count)]
     for name, text in FILES.items():
         Path(name).write_text(text)
-    run(NETWORK)
+    shell(NETWORK)
     failing = []
-    for index, (name, kind) in enumerate(CASES):
+    for index, (name, kind) in enumerate(cases):
         first, second = (f"10.2.{index}.{n}" for n in (1, 2))
         for address in (second, first):
-            run(f"{IN_SERVERS} ip addr add {address}/32 dev lo")
+            shell(f"{IN_SERVERS} ip addr add {address}/32 dev lo")
             server = start(f"{IN_SERVERS} {sys.executable} web.py {address}")
         failing.append(server)
         endpoints = f'"{first}", "{second}"'
         if kind == "standby":
             endpoints = f'"http://{first}/", {{ monitor = "http://{second}/", priority = 1 }}'
         with Path("dnslb.toml").open("a") as config:
-            config.write(f'"{name}.example.org" = [{endpoints}]\n')
+            config.write(f'"{name}.example.org" = {{ ttl = {ttl_s}, endpoints = [{endpoints}] }}\n')
     start("named -g -n 1 -c named.conf")
     start(f"unbound -d -c {Path('unbound.conf').resolve()}")
     time.sleep(5)
     start("dnslb run --config dnslb.toml")
     deadline = time.monotonic() + 60
-    for name, kind in CASES:
+    for name, kind in cases:
         while len(addresses(name)) != (1 if kind == "standby" else 2):
             assert time.monotonic() < deadline, Path("log").read_text()
             time.sleep(0.5)
-    with ThreadPoolExecutor(len(CASES)) as pool:
-        print(*pool.map(measure, range(len(CASES)), failing), sep="\n")
+    request_count = ttl_s // GAP_S + 2
+    with ThreadPoolExecutor(len(cases)) as pool:
+        return list(pool.map(partial(measure, request_count), range(len(cases)), cases, failing))
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--rounds", type=bounded(int, 1, 10), default=3, help="default 3")
+    parser.add_argument("--ttl", type=bounded(int, 5, 120), default=60, help="default 60")
+
+
+def run(options: argparse.Namespace) -> Iterator[Table]:
+    require_namespaces()
+    for program in ("named", "unbound", "curl", "dig", "mount"):
+        require_program(program)
+    unshare = ["unshare", "--net", "--mount-proc", "--pid", "--kill-child"]
+    command = [*unshare, sys.executable, "-m", __name__, str(options.rounds), str(options.ttl)]
+    with tempfile.TemporaryDirectory(prefix="dnslb-clients-") as directory:
+        rows = json.loads(subprocess.check_output(command, cwd=directory, timeout=400))
+    header = ["failure", "withdrawn after", "failed", "the last after", "slow", "the slowest"]
+    yield Table(f"A request every {GAP_S} s, with a TTL of {options.ttl} s", [header, *rows])
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["--inside"] and os.getpid() == 1:
-        experiment()
-    else:
-        with tempfile.TemporaryDirectory() as directory:
-            unshare = ["unshare", "--net", "--mount-proc", "--pid", "--kill-child"]
-            inside = [*unshare, sys.executable, str(Path(__file__).resolve()), "--inside"]
-            sys.exit(subprocess.run(inside, cwd=directory, check=False, timeout=240).returncode)
+    if os.getpid() != 1:  # The experiment changes the network and /etc/resolv.conf.
+        sys.exit("use: tests/bench/run clients")
+    print(json.dumps(experiment(*map(int, sys.argv[1:]))))
