@@ -120,17 +120,15 @@ class Operator:
         assert f"version {self._packages.current_version} " in status
 
     def add_server(self) -> None:
-        editor = """editor() { sed -i '/^[^#]/s/"10.0.0.82"/&, "10.0.0.83"/' "$1"; }"""
-        self._run_next_block("editor", editor)
+        edit = """sed -i '/^[^#]/s/"10.0.0.82"/&, "10.0.0.83"/' /etc/dnslb/dnslb.toml"""
+        self._site.run("fra-1", f"{edit} && dnslbctl reload")
         self._site.wait_published(WWW, *WWW_IPS)
 
     def drain_for_deploy(self) -> None:
-        host, port = self._site.dns.named.address
-        ssh = f"ssh() {{ dig +short -p {port} @{host} {WWW} >during-deploy; }}"
-        self._run_next_block("drain", ssh)
-        assert set(self._site.run("fra-1", "cat during-deploy").split()) == {*WWW_IPS} - {
-            "10.0.0.82"
-        }
+        arguments = "10.0.0.82 --reason deployment --keep-others --wait"
+        self._site.run("fra-1", f"dnslbctl drain {arguments} --for 30m")
+        assert self._site.dns.values(WWW) == {*WWW_IPS} - {"10.0.0.82"}
+        self._site.run("fra-1", f"dnslbctl clear {arguments}")
         assert self._site.dns.values(WWW) == set(WWW_IPS)
 
     def take_name_down(self) -> None:

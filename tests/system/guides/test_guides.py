@@ -251,9 +251,12 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
-    script = code_blocks("docs/guides/rolling-deploys.md", "sh")[0]
+    script = code_blocks("docs/guides/servers.md", "sh")[0]
     script = script.replace("--timeout 60", "--timeout 1")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
+    with instance.config.open("a") as config:
+        config.write("[servers.web]\n")
+        config.writelines(f'web{octet} = ["192.0.2.{octet}"]\n' for octet in (1, 2, 3))
     restart_flag = tmp_path / "restarting"
     ctl_script = (
         f"#!/bin/sh\nexec {DAEMON_COMMAND[0]} -m dnslbctl --socket '{instance.socket}' \"$@\"\n"
@@ -274,7 +277,7 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
         try:
             for octet, other_octets in ((1, {"2", "3"}), (2, {"1", "3"})):
                 instance.wait(restart_flag.exists)
-                assert restart_flag.read_text() == f"192.0.2.{octet}\n"
+                assert restart_flag.read_text() == f"web{octet}\n"
                 assert instance.zone_octets() == other_octets, "nobody is sent there any more"
                 instance.endpoints[octet - 1].down()
                 if octet == 1:
@@ -291,14 +294,15 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
 
 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
-    pod_spec = yaml.safe_load(code_blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
+    pod_spec = yaml.safe_load(code_blocks("docs/guides/servers.md", "yaml")[1])["spec"]
     (container,) = pod_spec["containers"]
     env_vars = {env_var["name"]: env_var.get("value", "192.0.2.1") for env_var in container["env"]}
     invocation_by_hook = {}
     for hook, action in container["lifecycle"].items():
         *shell_argv, command = action["exec"]["command"]
         assert shell_argv == ["sh", "-c"]
-        argv = shlex.split(Template(command).substitute(env_vars).partition("||")[0])
+        (line,) = re.findall(r"\$DNSLBCTL [^&\n]*", command)
+        argv = shlex.split(Template(line).substitute(env_vars))
         invocation_by_hook[hook] = cli.parse_args(argv[1:])
     pre_stop, post_start = invocation_by_hook["preStop"], invocation_by_hook["postStart"]
     assert (pre_stop.command, pre_stop.arguments) == ("drain", ["192.0.2.1"])
@@ -307,6 +311,15 @@ def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
     assert post_start.has("--wait")
     response_s = pre_stop.get_seconds("--timeout", 0.0) + READ_TIMEOUT_S
     assert response_s < pod_spec["terminationGracePeriodSeconds"]
+
+
+@pytest.mark.parametrize(("fake_ctl", "attempts"), [("true", 1), ("false", 5)])
+def test_post_start_hook_retries_but_never_fails_the_pod(fake_ctl: str, attempts: int) -> None:
+    pod_spec = yaml.safe_load(code_blocks("docs/guides/servers.md", "yaml")[1])["spec"]
+    script = pod_spec["containers"][0]["lifecycle"]["postStart"]["exec"]["command"][-1]
+    doubles = f"sleep() {{ :; }}; ctl() {{ echo $1; {fake_ctl}; }}; DNSLBCTL=ctl"
+    output = subprocess.check_output(["sh", "-c", f"{doubles}\n{script}"], text=True)
+    assert output.split() == ["clear"] * attempts
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
