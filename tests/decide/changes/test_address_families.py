@@ -8,7 +8,7 @@ WWW, IPV4, IPV6 = "www.example.org", "192.0.2.1", "2001:db8::2"
 
 
 def test_deletion_does_not_rely_on_an_rrset_that_a_write_in_flight_deletes() -> None:
-    sim = ControllerSim(settings(make_balancer(WWW, IPV4, IPV6))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IPV4, IPV6, when_all_down="none"))).start()
     sim.vote_all("up")
     sim.wait(10)
     sim.holds_writes = True

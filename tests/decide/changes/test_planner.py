@@ -36,7 +36,7 @@ def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
 def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     """A would be withdrawn because AAAA is healthy, but the AAAA record is unmanaged and held."""
     ipv6 = "2001:db8::1"
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, ipv6)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, ipv6, when_all_down="none")))
     sim.publish(WWW, IP_A)
     sim.publish(WWW, "2001:db8::bad", rtype="AAAA")
     sim.start()

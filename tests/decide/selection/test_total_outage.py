@@ -350,5 +350,5 @@ def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> Non
     assert alert_severities_and_texts(sim, "family-down") == []
     sim.vote_all({standby_ipv4: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == ()
+    assert sim.dns(WWW) == (standby_ipv4,)
     assert len(alert_severities_and_texts(sim, "family-down")) == 1

@@ -110,7 +110,8 @@ def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     (message,) = outage_details(sim)
     assert message == (
         "2 of 3 endpoints in www.example.org failed and were withdrawn from DNS; "
-        "1 of 3 endpoints healthy; no healthy IPv6 address for www.example.org"
+        "1 of 3 endpoints healthy; no healthy IPv6 address for www.example.org. For "
+        "www.example.org, resolvers may remember the record's absence for the zone's negative TTL"
     )
     assert outage_alerts(sim)[0].severity == "warning"
 
