@@ -29,6 +29,7 @@ from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import describe_write_block
+from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
 from dnslb.decide.watchdog.rules import BlockedFailover
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import PassContext
@@ -60,15 +61,29 @@ class FailoverAlertBuilder:
     is_attended: bool
     """Whether some instance has led for long enough recently."""
 
-    def build(
-        self, failovers: Sequence[BlockedFailover], possibly_down_ips: Mapping[str, Sequence[str]]
-    ) -> Iterator[StatusAlert]:
+    def build(self, report: WatchdogReport) -> Iterator[StatusAlert]:
+        failovers = report.blocked_failovers
         holds: dict[str, list[HeldChange]] = {}
         if failovers:
             for change in self.plan_queue.held_changes.values():
                 holds.setdefault(change.lb, []).append(change)
         yield from (self._alert(failover, holds.get(failover.name, ())) for failover in failovers)
-        yield from map(self._possibly_down_alert, possibly_down_ips, possibly_down_ips.values())
+        for name, addresses in report.possibly_down.items():
+            yield self._possibly_down_alert(name, addresses)
+        if report.unknown_ipv6:
+            yield self._unknown_ipv6_alert(report.unknown_ipv6)
+
+    def _unknown_ipv6_alert(self, addresses_by_name: Mapping[str, Sequence[str]]) -> StatusAlert:
+        """Return one warning for all names, because the usual cause is the agents' own network."""
+        names = sorted(addresses_by_name)
+        text = (
+            f"the health of the IPv6 addresses of {join_limited(names, 3)} is unknown, so a "
+            "failure of one would go unnoticed"
+        )
+        if view := self.context.balancers[names[0]].view:
+            text += f": {_describe_lost_majority(view, addresses_by_name[names[0]])}"
+        next_step = f"check the agents' IPv6 routes, and their votes with dnslbctl why {names[0]}"
+        return StatusAlert.new("warning", Kind.UNKNOWN, "IPv6", text, next_step)
 
     def _possibly_down_alert(self, name: str, addresses: Sequence[str]) -> StatusAlert:
         address_list = join_limited(addresses, 3)
@@ -198,7 +213,8 @@ class FailoverAlertBuilder:
             return None if view is None else view.sentence
         if failover.stage == "unknown":
             endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
-            return next((endpoint.reason for endpoint in endpoints), view.sentence)
+            reasons = (e.reason for e in endpoints if e.endpoint.address in failover.addresses)
+            return next(reasons, view.sentence)
         is_listed = not failed_addrs.isdisjoint((*balancer.lb.addresses, *view.desired))
         if is_listed and not failover.is_health_known:
             return _describe_lost_majority(view, failed_addrs)
