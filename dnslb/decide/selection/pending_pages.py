@@ -3,6 +3,9 @@
 Agents spread the first checks of a server's pages over a tenth of their interval, which can be
 minutes. The health of an address is unknown meanwhile, with two differences: that raises no alert
 while the checks are on schedule, and the address may replace a failed one.
+
+A slow server takes longer, because an agent requests only a few of its pages at once. Its checks
+count as on schedule while it keeps responding, for up to one interval: a regular check is then due.
 """
 
 from __future__ import annotations
@@ -21,12 +24,14 @@ _SCHEDULE_FACTOR = 2.0
 """The first checks may take this many times as long as planned, as when agents restart in turn."""
 _SLACK_S = 15.0
 """The time allowed for a slow page to respond, or for a detected check to be stored."""
+_PROGRESS_S = 30.0
+"""A server keeps responding if one of its pages has had its first response within this time."""
 
 
 class PendingPages:
     """Tracks one name's wait for the first results of its infrequent page checks."""
 
-    __slots__ = ("_overdue_mono", "_positions", "is_on_schedule", "presumed_up")
+    __slots__ = ("_overdue_mono", "_positions", "_since_mono", "is_on_schedule", "presumed_up")
 
     def __init__(self) -> None:
         self.is_on_schedule = False
@@ -38,6 +43,7 @@ class PendingPages:
         """
         # The positions of the pending checks in `LoadBalancer.endpoints`.
         self._positions: Collection[int] = ()
+        self._since_mono = math.inf
         self._overdue_mono = math.inf
 
     @property
@@ -53,6 +59,7 @@ class PendingPages:
         positions = _pending_positions(health, context.votes)
         if positions and not self._positions:
             self._overdue_mono = math.inf  # Detection has added checks, which get their own time.
+            self._since_mono = context.now.mono
         self._positions = positions
         self._update_schedule(health, context)
         self.presumed_up = NO_ADDRESSES
@@ -81,9 +88,19 @@ class PendingPages:
             self.is_on_schedule = False
             return
         self._overdue_mono = min(self._overdue_mono, context.now.mono + wait_s)
+        if self._positions and self.is_on_schedule:
+            self._overdue_mono = max(self._overdue_mono, self._progress_end_mono(health, context))
         context.schedule_evaluation(self._overdue_mono)
         has_other_cause = health.states.count(UNKNOWN) > len(self._positions)
         self.is_on_schedule = context.now.mono < self._overdue_mono and not has_other_cause
+
+    def _progress_end_mono(self, health: BalancerHealth, context: EvaluationContext) -> float:
+        """Return until when the responses to other names' first checks explain the wait."""
+        monitors = [health.lb.endpoints[position].monitor for position in self._positions]
+        response_times = context.first_response_mono_by_host
+        responded_mono = min(response_times.get(monitor.host, -math.inf) for monitor in monitors)
+        interval_s = max(monitor.interval_s for monitor in monitors)
+        return min(responded_mono + _PROGRESS_S, self._since_mono + interval_s + _SLACK_S)
 
     def _find_presumed_up(
         self,

@@ -1,0 +1,54 @@
+"""A first page check may wait behind other pages of a slow server, but not of one that hangs."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from tests.decide.controller_sim import ControllerSim, settings
+
+NAMES = [f"s{number}.example.org" for number in range(8)]
+
+
+def balancer(name: str) -> LoadBalancer:
+    checks = checks_before_detection([template_endpoint(name, "192.0.2.1", interval_s=80.0)])
+    return LoadBalancer(name, checks.checks, Policy(), visits=checks)
+
+
+def report_pages(sim: ControllerSim, names: list[str], failure: Reason | None) -> None:
+    monitors = sim.status.monitors
+    votes = bytearray(UP if m.protocol == "tcp" else UNKNOWN for m in monitors.monitors)
+    reasons = {}
+    for index, monitor in enumerate(monitors.monitors):
+        if monitor.host_header in names:
+            votes[index] = DOWN if failure else UP
+            if failure:
+                reasons[index] = failure
+    for agent in sim.settings.agents:
+        report = Report(agent, monitors, bytes(votes), sim.now.mono, sim.now.wall, reasons)
+        sim.feed(ReportArrived(report))
+
+
+@pytest.mark.parametrize(
+    ("failure", "result_count", "overdue_s"),
+    [
+        pytest.param(Reason("timeout"), 7, 31, id="hangs"),
+        pytest.param(None, 2, 50, id="stops responding"),
+        pytest.param(Reason("status", status=502), 2, 50, id="returns errors"),
+        pytest.param(None, 7, 95, id="never gets to the page"),
+    ],
+)
+def test_wait_is_on_schedule_while_the_server_responds_for_up_to_an_interval(
+    failure: Reason | None, result_count: int, overdue_s: int
+) -> None:
+    sim = ControllerSim(settings(*map(balancer, NAMES))).start()
+    for elapsed_s in range(0, overdue_s, 5):
+        report_pages(sim, NAMES[: min(1 + elapsed_s // 20, result_count)], failure)
+        assert sim.status.loadbalancers[NAMES[-1]].awaits_page_checks
+        sim.wait(5, keep_fresh=False)
+    sim.wait(1, keep_fresh=False)
+    assert not sim.status.loadbalancers[NAMES[-1]].awaits_page_checks
