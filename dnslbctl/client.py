@@ -30,6 +30,7 @@ from dnslbctl.errors import (
     Failed as Failed,
     NoLeader as NoLeader,
     Refused as Refused,
+    Unfinished as Unfinished,
     Unreached as Unreached,
 )
 
@@ -625,6 +626,8 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
         return Refused(f"{message}; the daemon may be older than this dnslbctl")
     if kind == "denied":
         return Denied(message)
+    if sentence_list:
+        return Unfinished(message)
     return Refused(message or f"the daemon at {path} returned HTTP status {status}")
 
 

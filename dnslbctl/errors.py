@@ -16,6 +16,10 @@ class Refused(Failed):
     """The request was refused; the message gives the reason."""
 
 
+class Unfinished(Refused):
+    """A valid command did not reach its result, for example because its wait timed out."""
+
+
 class Denied(Refused):
     """The client lacks the permission for the request."""
 
