@@ -171,7 +171,7 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
         assert harness.last_report.votes == bytes([initial_vote])
         harness.results_by_monitor[monitor] = result
         began_at = trio.current_time()
-        await prober.recheck_and_wait([monitor, tcp_monitor(5000)])
+        await prober.recheck_and_wait([monitor, tcp_monitor(5000)], began_at)
         assert trio.current_time() - began_at < 0.2
         with trio.fail_after(0.1):
             while harness.last_report.votes != bytes([DOWN if initial_vote == UP else UP]):
