@@ -39,7 +39,7 @@ ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "dispute
 _PROBLEM_DESCRIPTIONS: dict[ProblemKind, str] = {
     "failed": "still returns the failed {}",
     "all-down": "returns only failed addresses",
-    "all-unknown": "has only unknown addresses",
+    "all-unknown": "has only unknown addresses, or only unknown IPv4 addresses",
     "unchecked": "is not checked by the leader",
     "disputed": "returns {}, which is unknown and has a down vote",
     "hidden": "has long returned the failed {} during a disturbance",
@@ -276,7 +276,7 @@ class AlertOracle:
         failed_from = {a: time for a, time in bounds.failed_from.items() if a in checked_values}
         for address, timed_from in self._known_failures[copy].timed_from().items():
             if address not in checked_values or bounds.down_from.get(address, NEVER) == NEVER:
-                failed_from[address] = max(timed_from, bounds.replaceable_from)
+                failed_from[address] = max(timed_from, bounds.alternative_from(address))
                 self._unconfirmed_problems.add(OverdueProblem(copy, "failed", address))
         for address in (provider_values | secondary_values) & failed_from.keys():
             certain_at = max(
@@ -325,7 +325,8 @@ class AlertOracle:
         all_down_from = max((failed_from.get(v, NEVER) for v in provider_values), default=NEVER)
         noticed_at = max(oracle.history(copy).notice_deadlines_by_address.values(), default=0)
         for address in provider_values & failed_from.keys():
-            due_from = min(max(failed_from[address], bounds.replaceable_from), all_down_from)
+            replaceable_from = max(failed_from[address], bounds.alternative_from(address))
+            due_from = min(replaceable_from, all_down_from)
             if due_from < NEVER:
                 due_from = max(due_from, noticed_at, self._monitored_from(copy))
                 certain_at = oracle.expectations.downtime.after_total(due_from, HIDDEN_S_MAX)
@@ -355,7 +356,11 @@ class AlertOracle:
             )
             for entry in unknown_entries_by_value.values()
         )
-        if len(unknown_entries_by_value) == len(balancer.entries_by_server):
+        ipv4_entries = [entry for entry in balancer.entries_by_server.values() if entry.is_ipv4]
+        is_ipv4_unknown = all(e.value in unknown_entries_by_value for e in ipv4_entries) and any(
+            e.is_listed and not e.is_cordoned and e.value in published_values for e in ipv4_entries
+        )
+        if is_ipv4_unknown or len(unknown_entries_by_value) == len(balancer.entries_by_server):
             yield (
                 OverdueProblem(copy, "all-unknown"),
                 certain_at,

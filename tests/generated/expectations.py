@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from tests.generated.blind_spots import Cause, Periods
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
+from tests.generated.ipv4_rules import ipv4_replaced_from
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
@@ -58,6 +59,8 @@ class PublicationBounds:
     """What `timed_from` would be without any blind spot."""
     replaceable_from: float = NEVER
     """When the name has enough healthy addresses to do without the others."""
+    ipv4_replaceable_from: float = LONG_AGO
+    """When an IPv4 address, or a priority that lists none, can replace a failed IPv4 address."""
     no_majority_from: dict[str, float] = field(default_factory=dict)
     """The addresses without a majority, which must stay if they are published (rule 4.1)."""
     ideal_values: set[str] = field(default_factory=set)
@@ -65,6 +68,12 @@ class PublicationBounds:
     usable_from: float = NEVER
     """When the name certainly has a usable address."""
     certain_from: float = LONG_AGO
+
+    def alternative_from(self, value: str) -> float:
+        """Return when the name has enough alternatives to a failed address."""
+        if record_type(value) == "A":
+            return max(self.replaceable_from, self.ipv4_replaceable_from)
+        return self.replaceable_from
 
 
 class ExpectationModel:
@@ -406,6 +415,8 @@ class ExpectationModel:
         if name.min_published > 1:  # Row: "`min-published`".
             enough_usable_from = _nth_earliest(bounds.required_from.values(), name.min_published)
         enough_usable_from = max(enough_usable_from, self._all_down_until.get(name.fqdn, LONG_AGO))
+        bounds.replaceable_from = enough_usable_from
+        bounds.ipv4_replaceable_from = ipv4_replaced_from(balancer, bounds.required_from)
         for entry in entries:
             record_value = entry.value
             start_time = max(unusable_from_by_value[record_value], enough_usable_from)
@@ -420,14 +431,14 @@ class ExpectationModel:
                 detected_at = sum(self._failure_of(balancer, entry))
                 bounds.undisturbed_from[record_value] = detected_at + name.down_after
                 bounds.failed_from[record_value] = max(
-                    bounds.timed_from[record_value], enough_usable_from
+                    bounds.timed_from[record_value], bounds.alternative_from(record_value)
                 )
                 kept_from = LONG_AGO if entry.is_ipv4 else unskipped_from
                 bounds.no_majority_from[record_value] = max(
                     self._no_majority_from(balancer, entry), kept_from
                 )
-        bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from
-        bounds.replaceable_from = enough_usable_from
+        bounds.forbidden_from[FALLBACK_ADDRESS] = bounds.alternative_from(FALLBACK_ADDRESS)
+        _allow_kept_ipv4(balancer, bounds)
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
 
@@ -441,6 +452,19 @@ class ExpectationModel:
             return
         if balancer.name.when_all_down == "fallback":
             bounds.required_from = {FALLBACK_ADDRESS: down_from}
+
+
+def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
+    """Let failed and removed IPv4 addresses stay while the A record needs them."""
+    if balancer.name.when_all_down == "none" or bounds.ipv4_replaceable_from == LONG_AGO:
+        return
+    for entry in balancer.entries_by_server.values():
+        if entry.is_ipv4:
+            priority = entry.priority if entry.is_listed else None
+            kept_until = ipv4_replaced_from(balancer, bounds.required_from, priority)
+            if entry.override_kind in ("drain", "force-down"):
+                kept_until = min(kept_until, entry.override_changed_at + 1)
+            bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)
 
 
 def _skip_times(

@@ -3,7 +3,7 @@
 `expectations.py` says what each name must publish, `write_times.py` by when, and `obstacles.py`
 what excuses a delay. An alert is no excuse. The rules, by the name that a `Violation` has:
 
-- ``withdrawn``, ``published``, ``empty``, ``foreign``: no write makes DNS worse.
+- ``withdrawn``, ``published``, ``empty``, ``ipv4``, ``foreign``: no write makes DNS worse.
 - ``stuck``, ``missing``, ``ttl``: DNS converges unless the name has an obstacle.
 """
 
@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from tests.generated.blind_spots import Periods
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
+from tests.generated.ipv4_rules import may_delete_a_record
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
 from tests.generated.write_times import (
@@ -282,6 +283,19 @@ class Oracle:
         may_be_empty = copy.name.when_all_down == "none" and bounds.usable_from > stale_cutoff
         if not after and not may_be_empty:
             raise Violation("empty", change_text)
+        if "A" in _added_types(after, before) and not self._may_lose_ipv4(copy, before, bounds):
+            raise Violation("ipv4", f"{change_text}, so health checks alone deleted its A record")
+
+    def _may_lose_ipv4(
+        self, copy: ProviderCopy, old_values: set[str], bounds: PublicationBounds
+    ) -> bool:
+        # An old file may lack the IPv4 addresses.
+        # Row: "the leader's configuration is not the active one".
+        if copy.name.fqdn in self.ground_truth.outdated_names and self.is_leader_outdated:
+            return True
+        lag_s = STALE_WRITE_S + self.extra_tolerance_s + SOURCE_LAG_S.get(copy.name.source, 0)
+        since = self.ground_truth.now() - lag_s
+        return may_delete_a_record(copy.balancer, old_values, bounds.forbidden_from, since)
 
     def _is_standby_of_unwritten_primaries(
         self, copy: ProviderCopy, value: str, published_values: set[str], stale_cutoff: float
@@ -490,6 +504,13 @@ class Oracle:
             if entry.override_kind != "drain"
         )
 
+    def _may_have_unknown_ipv4(self, copy: ProviderCopy) -> bool:
+        """Return whether `failover-blocked` may take the place of `family-down`."""
+        truth = self.ground_truth
+        servers = (entry.server for entry in copy.balancer.listed_entries if entry.is_ipv4)
+        is_blind = truth.now() < copy.balancer.blind_spots.all.end
+        return is_blind or any(truth.majority_result(copy.name.check, s) is None for s in servers)
+
     def _record_obstacles(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
@@ -510,6 +531,8 @@ class Oracle:
             obstacles.record_obstacle(Obstacle.NONE_HEALTHY, copy)
         if self._may_have_lost_ipv4(copy, bounds):
             obstacles.record_obstacle(Obstacle.NO_IPV4, copy)
+            if self._may_have_unknown_ipv4(copy):
+                obstacles.record_obstacle(Obstacle.NO_MAJORITY, copy)
         self._update_ownership(copy, published_values, bounds)
         if self.history(copy).ownership == "unmanaged":
             obstacles.record_blocking_obstacle(Obstacle.UNMANAGED, copy)

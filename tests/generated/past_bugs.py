@@ -176,7 +176,12 @@ REGRESSION_SCENARIOS = {
     "two deletions in a row empty a name with both address families": Scenario(
         1,
         www_names(1, 2),
-        (START_STEP, fail(2, wait_s=3.7), Step("recover", 2, wait=0), fail(1)),
+        (
+            START_STEP,
+            fail(2, wait_s=3.7),
+            Step("recover", 2, wait=0),
+            Step("override", 1, WWW, "force-down", 15),
+        ),
         "exec",
         ipv6=(2,),
         call_s=1,
@@ -1015,7 +1020,13 @@ REGRESSION_SCENARIOS = {
         (START_STEP, fail(2, 8), Step("stop", how="term", wait=90), Step("start", wait=15)),
     ),
     "losing every IPv4 address pages nobody": Scenario(
+        1, www_names(1, 2, when_all_down="none"), (START_STEP, fail(1, 100)), ipv6=(2,)
+    ),
+    "a failed check deletes the A record": Scenario(
         1, www_names(1, 2), (START_STEP, fail(1, 100)), ipv6=(2,)
+    ),
+    "a lost IPv4 route pages nobody": Scenario(
+        1, www_names(1, 2), (START_STEP, Step("fail", 1, how="unroutable", wait=100)), ipv6=(2,)
     ),
     "a dual-stack primary stays active without IPv4": Scenario(
         1,

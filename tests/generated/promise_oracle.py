@@ -94,7 +94,12 @@ class PromiseOracle:
         failed = [entry for entry in failed if entry.override_kind != "force-up"]
         has_spare = any(is_up[e.value] and not (e.override_kind or e.is_cordoned) for e in entries)
         may_shrink = has_spare and len(answer) > name.min_published
-        return failed if may_shrink or len(failed) == len(answer) else []
+        if may_shrink or len(failed) == len(answer):
+            return failed
+        failed_ipv4 = [entry for entry in failed if entry.is_ipv4]
+        has_ipv4_spare = any(is_up[e.value] for e in entries if e.is_ipv4)
+        is_record_down = len(failed_ipv4) == [*map(record_type, answer)].count("A")
+        return failed_ipv4 if is_record_down and not has_ipv4_spare else []
 
     def _is_paged(self, copy: ProviderCopy, failed_at: float) -> bool:
         """Accept any open page, except an older one about the outage of other names."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 
+from dnslb.decide.selection.desired import ADDRESS_RULES, keep_ipv4
 from tests.generated.generator import generate_scenario
 from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
 from tests.generated.page_mutations import Mutation, count_undetected
@@ -24,6 +25,14 @@ MUTATIONS = {
     ),
     "losing every IPv4 address pages nobody": Mutation(
         "dnslb.model.views.status.LoadBalancerView.has_ipv4_outage", False, "IPv4 clients"
+    ),
+    "a failed check deletes the A record": Mutation(
+        "dnslb.decide.selection.desired.ADDRESS_RULES",
+        [(rule, conditions) for rule, conditions in ADDRESS_RULES if rule is not keep_ipv4],
+        "deleted its A record",
+    ),
+    "a lost IPv4 route pages nobody": Mutation(
+        "dnslb.decide.watchdog.timers._unknown_family", lambda *_: (), "silent"
     ),
     "a dual-stack primary stays active without IPv4": Mutation(
         "dnslb.decide.selection.inputs.skipped_priorities", lambda _: set(), "stuck"

@@ -47,6 +47,7 @@ ORACLE_MODULES = (
     "crash_loops",
     "drain_oracle",
     "name_oracle",
+    "ipv4_rules",
 )
 
 
