@@ -7,6 +7,18 @@ own, because dnslb never guesses which addresses share a machine.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from operator import countOf
+from types import MappingProxyType
+from typing import Literal
+
+from dnslb.api.text import join_limited
+
+NO_SERVER_NAMES: Mapping[str, str] = MappingProxyType({})
+
+
+def server_of(address: str, server_by_address: Mapping[str, str]) -> str:
+    """Return what a command takes for an address's server: its name, or else the address."""
+    return server_by_address.get(address) or address
 
 
 def group_by_server(
@@ -19,27 +31,41 @@ def group_by_server(
     """
     groups: dict[str, list[str]] = {}
     for address in dict.fromkeys(addresses):
-        groups.setdefault(server_by_address.get(address) or address, []).append(address)
+        groups.setdefault(server_of(address, server_by_address), []).append(address)
     for group in groups.values():
         group.sort(key=lambda address: ":" in address)
     return groups
 
 
 def server_labels(
-    addresses: Iterable[str], server_by_address: Mapping[str, str], *, with_addresses: bool = True
+    addresses: Iterable[str],
+    server_by_address: Mapping[str, str],
+    *,
+    with_addresses: bool | Literal["if-partial"] = True,
 ) -> list[str]:
     """Return one label for each server, such as `web1 (192.0.2.1, 2001:db8::1)` or `192.0.2.9`.
 
     Keep ``with_addresses`` in events, because ``dnslbctl events`` searches their text for
-    addresses.
+    addresses. With "if-partial", a name stands alone if all of its addresses are meant.
     """
     labels = []
     for server, group in group_by_server(addresses, server_by_address).items():
-        if with_addresses and server not in group:
+        has_addresses = bool(with_addresses) and server not in group
+        if has_addresses and with_addresses == "if-partial":
+            has_addresses = len(group) < countOf(server_by_address.values(), server)
+        if has_addresses:
             labels.append(f"{server} ({', '.join(group)})")
         else:
             labels.append(server.removesuffix("."))
     return labels
+
+
+def server_list(
+    addresses: Iterable[str], server_by_address: Mapping[str, str], most: int = 6
+) -> str:
+    """Join the shortest true `server_labels`, such as `web1, web2 (2001:db8::2) and 4 more`."""
+    labels = server_labels(addresses, server_by_address, with_addresses="if-partial")
+    return join_limited(labels, most)
 
 
 def family_of(addresses: Iterable[str]) -> str:

@@ -111,7 +111,10 @@ def status_message(
         "withdrawing": sum(map(_is_withdrawing, lbs)),
         "stale": leader is None,
         "leader_seen_at": None if leader or not seen_wall else to_time(seen_wall),
-        "attention": [alert_message_with_facts(a, status.loadbalancers) for a in status.attention],
+        "attention": [
+            alert_message_with_facts(a, status.loadbalancers, status.server_by_address)
+            for a in status.attention
+        ],
         "at": to_time(now.wall),
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
@@ -140,6 +143,8 @@ def status_message(
     }
     if not message["names_awaiting_checks"]:
         del message["names_awaiting_checks"]
+    if status.server_by_address:
+        message["server_names"] = dict(status.server_by_address)
     return message
 
 
@@ -394,6 +399,9 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
     }
     if override.match == "nothing":
         entry["unmatched"] = True
+    if server_name := status.server_by_address.get(override.target):
+        entry["server_name"] = server_name
+        entry["address"] = override.target
     return entry
 
 

@@ -63,23 +63,23 @@ class HistoryPages:
         title = "$ dnslbctl availability --by server --since"
         await self._app.push_screen(UptimeScreen(title, self._fetch_uptime))
 
-    async def open_server(self, address: str) -> None:
+    async def open_server(self, server: str) -> None:
         """Show a server's state, followed by its uptime."""
 
         async def fetch_page(since: str, width: int) -> Text:
-            text = self._styler.text(details.server_details(self._formatter, address, is_page=True))
+            text = self._styler.text(details.server_details(self._formatter, server, is_page=True))
             try:
-                uptime = await self._fetch_uptime(since, width, address)
+                uptime = await self._fetch_uptime(since, width, server)
             except Failed as error:
                 uptime = Text(f"The uptime is unavailable: {sanitize(str(error))}")
             return Text("\n\n").join([text, uptime])
 
-        title = self._styler.to_displayable(f"Server {record_value(address)}, last")
+        title = self._styler.to_displayable(f"Server {record_value(server)}, last")
         await self._app.push_screen(UptimeScreen(title, fetch_page))
 
-    async def _fetch_uptime(self, since: str, width: int, address: str | None = None) -> Text:
+    async def _fetch_uptime(self, since: str, width: int, server: str | None = None) -> Text:
         reply = await self._connection.get(
-            f"/availability/servers{query(since=since, called=address)}"
+            f"/availability/servers{query(since=since, called=server, group='1')}"
         )
         return self._render(reply, server_availability_page, width)
 

@@ -97,12 +97,10 @@ def to_csv(rows: Sequence[messages.Availability | messages.ServerAvailability]) 
     import io  # noqa: PLC0415 - only here
 
     buffer = io.StringIO()
-    writer = csv.writer(buffer, lineterminator="\n")
-    # A list does not fit into a cell.
-    records = [
-        {key: value for key, value in row.items() if key != "recent_outages"} for row in rows
-    ]
-    if records:
-        writer.writerow(records[0])
-    writer.writerows(record.values() for record in records)
+    # A list does not fit into a cell, and only some rows may have a server name.
+    columns = [*dict.fromkeys(key for row in rows for key in row if key != "recent_outages")]
+    writer = csv.DictWriter(buffer, columns, extrasaction="ignore", lineterminator="\n")
+    if rows:
+        writer.writeheader()
+    writer.writerows(rows)
     return buffer.getvalue()

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.approval_advice import approve_withdrawals_command
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import split_change_reason
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    group_by_server,
+    server_labels,
+)
 from dnslb.api.text import and_more
 from dnslbctl.state.folding import Fold, fold_changes
 from dnslbctl.state.held_withdrawals import allows_bulk_approval, removed_addresses
@@ -55,6 +60,23 @@ def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -
     return " ".join(parts)
 
 
+def summarize_server_diff(
+    changes: Sequence[messages.Change], server_by_address: Mapping[str, str], shown_max: int = 4
+) -> str:
+    """Summarize changes that remove and add the same servers, such as `-web2 +web4`."""
+    diffs = [diff_addresses(change) for change in changes]
+    removals = [address for removed, _, _ in diffs for address in removed]
+    additions = [address for _, added, _ in diffs for address in added]
+    if server_by_address.keys().isdisjoint(removals + additions):
+        return summarize_address_diff(changes[0], shown_max)
+    parts = [
+        sign + label
+        for sign, addresses in (("-", removals), ("+", additions))
+        for label in server_labels(addresses, server_by_address, with_addresses="if-partial")
+    ]
+    return " ".join(parts[:shown_max]) + and_more(len(parts) - shown_max)
+
+
 # -------------------------------------------------------------------------------- for commands
 
 
@@ -76,6 +98,7 @@ def changes_page(
     *,
     rejections: Container[str] = (),
     should_fold: bool = False,
+    server_by_address: Mapping[str, str] = NO_SERVER_NAMES,
 ) -> list[str]:
     """Render the table of changes, followed by each write error that is not in `known_errors`.
 
@@ -89,7 +112,8 @@ def changes_page(
     rows = []
     change_ids_by_error: dict[str, list[str]] = {}
     changes = [c for c in changes if c["state"] != "failed" or c["id"] not in retried_ids]
-    for fold in fold_changes(changes) if should_fold else (Fold(None, [c]) for c in changes):
+    folds = [Fold(None, [change]) for change in changes]
+    for fold in fold_changes(changes, server_by_address) if should_fold else folds:
         change = fold.items[0]
         if change["error"] and change["error"] not in known_errors:
             change_ids_by_error.setdefault(change["error"], []).extend(c["id"] for c in fold.items)
@@ -101,9 +125,9 @@ def changes_page(
         diff = summarize_address_diff(change, shown_max)
         if fold.is_group:
             names = fold.count_text("name")
-            rows.append(
-                (terminal.symbol("folded"), state_cell, age, names, diff, _fold_reason(change))
-            )
+            diff = summarize_server_diff(fold.items, server_by_address, shown_max)
+            reason = _fold_reason(change, server_by_address)
+            rows.append((terminal.symbol("folded"), state_cell, age, names, diff, reason))
         else:
             reason = _reason_cell(change, state, now, shown_max)
             rows.append((change["id"], state_cell, age, record, diff, reason))
@@ -116,9 +140,10 @@ def changes_page(
     return lines
 
 
-def _fold_reason(example: messages.Change) -> str:
+def _fold_reason(example: messages.Change, server_by_address: Mapping[str, str]) -> str:
     if allows_bulk_approval(example):
-        command = approve_withdrawals_command(removed_addresses(example))
+        servers = group_by_server(removed_addresses(example), server_by_address)
+        command = approve_withdrawals_command(servers)
         return f"over the withdrawal limit; run {command}"
     return f"for {example['name']}: {split_change_reason(example['reason'])[1]}"
 
@@ -253,13 +278,15 @@ def change_lines(
     return lines
 
 
-def folded_change_lines(changes: Sequence[messages.Change], state: str) -> list[Line]:
+def folded_change_lines(
+    changes: Sequence[messages.Change], state: str, server_by_address: Mapping[str, str]
+) -> list[Line]:
     """Render the changes of a folded row for the console's details pane."""
     example = changes[0]
     reason = f"for {example['name']}: {split_change_reason(example['reason'])[1]}"
     lines: list[Line] = [
-        [("what  ", "dim"), (sanitize(summarize_address_diff(example)), "bold")],
-        [("names ", "dim"), (address_list(sorted(change["name"] for change in changes), 2), "")],
+        [("what  ", "dim"), (sanitize(summarize_server_diff(changes, server_by_address)), "bold")],
+        [("names ", "dim"), (address_list(sorted({change["name"] for change in changes}), 2), "")],
         [("why   ", "dim"), (sanitize(reason), "")],
     ]
     if example["error"]:

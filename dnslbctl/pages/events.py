@@ -6,6 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event, change_in_past_tense, past_tense
+from dnslb.api.server_names import (
+    server_labels,
+)
 from dnslbctl.state.folding import FOLD_GAP_S, Event, Fold, fold_events, health_message
 from dnslbctl.text.display_terms import event_label
 from dnslbctl.text.output import Line, Terminal, address_list, clock, duration_text, sanitize, table
@@ -26,6 +29,10 @@ def fold_message(fold: Fold[Event]) -> str:
     event = fold.items[0]
     names = fold.count_text("name")
     match event["kind"]:
+        case "verdict" if "server_name" in event:
+            servers = {item["address"]: item["server_name"] for item in fold.items}
+            (label,) = server_labels(servers, servers)
+            text = f"{label}: {health_message(event).partition(': ')[2]}, in {names}"
         case "verdict":
             text = f"{health_message(event)}, in {names}"
         case "held":

@@ -53,7 +53,7 @@ def failure_cells(failure: RoutineFailure, now: str) -> list[Span]:
         (duration if failure.ended_at else f"{duration} so far", ""),
         ("-", "dim"),
         ("-", "dim"),
-        (f"{record_value(failure.address)} failed", ""),
+        (f"{record_value(failure.server)} failed", ""),
     ]
 
 

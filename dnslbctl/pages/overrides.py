@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+)
 from dnslbctl.state.folding import fold_names
+from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text.display_terms import override_target, unmatched_note
 from dnslbctl.text.output import Terminal, format_expiry, table
 
@@ -28,8 +32,12 @@ def overrides_page(
     terminal: Terminal,
     *,
     should_fold: bool = False,
+    server_by_address: Mapping[str, str] = NO_SERVER_NAMES,
 ) -> list[str]:
-    """Render the table. With `should_fold`, rows that differ only in their name become one."""
+    """Render the table. With `should_fold`, rows that differ only in their name become one.
+
+    Each server in `server_by_address` has one row for each command.
+    """
     if not overrides:
         return ["no active overrides, pauses or approvals"]
     rows = [
@@ -41,7 +49,7 @@ def overrides_page(
             expiry=format_expiry(override["expires_at"], now),
             reason=override["reason"],
         )
-        for override in overrides
+        for override in overrides_by_server(overrides, server_by_address)
     ]
     if should_fold:
         rows = _fold_rows(rows, terminal)

@@ -5,6 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from dnslb.api.codec import from_time
+from dnslb.api.server_names import (
+    server_list,
+)
 from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
@@ -17,6 +20,7 @@ from dnslbctl.pages.status import (
 )
 from dnslbctl.pages.steering import steering_rows
 from dnslbctl.state.folding import history_cut_at
+from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
@@ -46,6 +50,7 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
     """
     empty_line: Line = [("none recorded", "dim")]
     flap_text = describe_flapping(model.status)
+    overrides = overrides_by_server(model.overrides, model.servers.server_by_address)
     sections: tuple[tuple[str, Line], ...] = (
         *(("incident", [span]) for span in incident_texts(model.status)),
         ("names", _names_line(model)),
@@ -56,7 +61,7 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
         ("last write", last_write(model.changes, context.age_of) or empty_line),
         ("withdrawal", _failover_times_line(model, context)),
         ("last read", _last_zone_read_line(model.status, context)),
-        ("overrides", _overrides_line(model.overrides, context)),
+        ("overrides", _overrides_line(overrides, context)),
         *((label, [span]) for label, span in steering_rows(model.status)),
     )
     return [[(f"{title:10}  ", "dim"), *line] for title, line in sections if line]
@@ -72,7 +77,9 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
     if summary and summary["since"] is not None:
         age_s = context.now_s - from_time(summary["since"])
         if age_s >= BANNER_DELAY_S:
-            description = describe_failed_addresses(summary, short_duration(age_s), brief=True)
+            description = describe_failed_addresses(
+                summary, short_duration(age_s), status.get("server_names", {}), brief=True
+            )
             text = f"{sanitize(description)}."
     if down_count := status["loadbalancers"]["down"]:
         down_names = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
@@ -102,10 +109,13 @@ def client_impact_lines(
     if impact["level"] == "none":
         is_dns_confirmed = status.get("dns", "unknown") not in ("unasked", "unknown")
         is_cut = history_cut_at(model.changes) is not None
-        if cache_note := describe_cached_failures(model.changes, context.now_s, is_cut=is_cut):
+        names = model.servers.server_by_address
+        if cache_note := describe_cached_failures(
+            model.changes, context.now_s, names, is_cut=is_cut
+        ):
             text = cache_note
         elif addresses := model.servers.stopped_too_early():
-            servers_text = address_list(addresses, ITEMS_SHOWN_MAX)
+            servers_text = sanitize(server_list(addresses, names, ITEMS_SHOWN_MAX))
             text = f"clients may be affected: resolvers may cache {servers_text} (drained and down)"
         elif all(alert["severity"] == "info" for alert in status["attention"]):
             text += "" if is_dns_confirmed else " (not confirmed by the name servers)"
@@ -114,15 +124,17 @@ def client_impact_lines(
 
 
 def shared_servers_lines(model: ViewModel) -> list[Line]:
-    """Render the line that names the failed servers, if names outnumber servers."""
-    if not model.servers.are_shared or not model.servers:
+    """Render the line that names the failed servers, if they are the main view."""
+    if not model.servers.are_main_view or not model.servers:
         return []
     return [[(f"{'servers':12}", "dim"), *servers_summary(model.servers.all())]]
 
 
 def drained_servers_lines(model: ViewModel, context: RenderContext) -> list[Line]:
     """Render the lines that say whether the drained servers may be stopped."""
-    lines = stop_lines(model.servers.stop_advice(), context.terminal)
+    lines = stop_lines(
+        model.servers.stop_advice(), context.terminal, model.servers.server_by_address
+    )
     return [[(f"{'drained':12}", "dim"), *line] for line in lines]
 
 

@@ -7,6 +7,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.codec import from_time, to_time
+from dnslb.api.servers import server_id
 from dnslbctl.pages.availability import NO_DATA_TEXT, availability_cell, duration_cell
 from dnslbctl.text.local_time import to_local
 from dnslbctl.text.output import Terminal, clock, paragraph, record_value, table
@@ -52,7 +53,7 @@ def server_availability_page(
         return [NO_DATA_TEXT]
     figures = [
         (
-            record_value(row["address"]),
+            record_value(server_id(row)),
             availability_cell(row["available"], row["maintenance_seconds"]),
             str(row["outages"]),
             duration_cell(row["down_seconds"]),

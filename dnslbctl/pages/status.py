@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
+from dnslb.api.server_names import (
+    group_by_server,
+    server_list,
+    server_of,
+)
 from dnslb.api.text import join_words
 from dnslbctl.pages.alerts import (
     alerts_page,
@@ -19,8 +24,10 @@ from dnslbctl.pages.alerts import (
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
 from dnslbctl.pages.members import quorum_summary
+from dnslbctl.pages.servers import servers_summary
 from dnslbctl.pages.steering import steering_rows
 from dnslbctl.state.folding import history_cut_at
+from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATE_STYLE,
@@ -34,14 +41,12 @@ from dnslbctl.text.failover_times import describe_cached_failures, failover_time
 from dnslbctl.text.output import (
     Cell,
     Terminal,
-    address_list,
     age_of,
     clock,
     count,
     duration_text,
     format_expiry,
     paragraph,
-    record_value,
     sanitize,
     table,
     text_of,
@@ -57,6 +62,7 @@ _UNREACHABLE_S_MIN = 5.0
 """An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_SHOWN_MAX = 3
 _ZONES_SHOWN_MAX = 20
+_OVERRIDES_SHOWN_MAX = 20
 
 
 def status_page(
@@ -64,10 +70,12 @@ def status_page(
     terminal: Terminal,
     members: Sequence[messages.Member] = (),
     changes: Sequence[messages.Change] = (),
+    servers: Sequence[messages.Server] = (),
+    overrides: Sequence[messages.StandingOrder] = (),
 ) -> list[str]:
     """Render the whole status page: the headline, the alerts, then the summary.
 
-    `members` and `changes` add detail, and may be empty if they could not be fetched.
+    The lists add detail, and may be empty if they could not be fetched.
     """
     now = status["at"]
     lines = [*_status_header_lines(status, members, terminal), ""]
@@ -85,10 +93,12 @@ def status_page(
         impact_tone = "" if impact["level"] == "none" else "warn"
         rows.insert(0, ("impact", (with_record_age(impact["sentence"], status), impact_tone)))
     rows[:0] = [("incident", cell) for cell in incident_texts(status)]
+    if servers:
+        rows.append(("servers", text_of(servers_summary(servers))))
     rows += _endpoint_rows(status, held_changes, alerts)
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))
-    rows += _override_rows(status)
+    rows += _override_rows(status, overrides)
     rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]
     rows += steering_rows(status)
     rows += _cluster_rows(status, members)
@@ -126,7 +136,8 @@ def _change_rows(
         summary = summarize_failover_times(times_s)
         yield "time to withdraw", f"{summary} (including delays and retries)"
     is_cut = history_cut_at(changes) is not None
-    if cache_note := describe_cached_failures(changes, from_time(now), is_cut=is_cut):
+    names = status.get("server_names", {})
+    if cache_note := describe_cached_failures(changes, from_time(now), names, is_cut=is_cut):
         yield "caches", (cache_note, "warn")
 
 
@@ -140,12 +151,14 @@ def _held_changes_of_healthy_names(
     return [c for c in changes if c["state"] == "held" and c["name"] not in unhealthy_names]
 
 
-def _describe_approval_effect(changes: Sequence[messages.Change]) -> str:
+def _describe_approval_effect(
+    changes: Sequence[messages.Change], server_by_address: Mapping[str, str]
+) -> str:
     """Return a clause on what approving the changes would do, or "" if no address would change."""
     additions = {value: None for c in changes for value in c["after"] if value not in c["before"]}
     removals = {value: None for c in changes for value in c["before"] if value not in c["after"]}
     steps = [
-        f"{action} {address_list([*values], NAMES_SHOWN_MAX)}"
+        f"{action} {sanitize(server_list(values, server_by_address, NAMES_SHOWN_MAX))}"
         for action, values in (("add", additions), ("withdraw", removals))
         if values
     ]
@@ -166,7 +179,7 @@ def _endpoint_rows(
     if holds or status["loadbalancers"]["unknown"] or status["unread_names"]:
         described_ids = [alert.get("about", {}).get("held") for alert in alerts]
         if any([change["id"]] not in described_ids for change in holds):
-            records_text += _describe_approval_effect(holds)
+            records_text += _describe_approval_effect(holds, status.get("server_names", {}))
         return [("endpoints", health_text), ("records", records_text)]
     return [("endpoints", f"{health_text}; {records_text}")]
 
@@ -193,20 +206,28 @@ def describe_flapping(status: messages.Status) -> str:
     """Name the address that flaps most often and count the others, or return "" if none does."""
     if not (summary := status.get("flapping")):
         return ""
-    address = record_value(summary["address"])
-    text = f"{address} in {summary['name']}"
+    names = status.get("server_names", {})
+    label = server_list([summary["address"]], names)
+    text = f"{label} in {summary['name']}"
     if summary["addresses"] == 1:
         return sanitize(text)
     if "servers" not in summary:  # Daemons up to 0.7.0 count a server once for each name.
         return sanitize(f"{summary['addresses']:,} endpoints, including {text}")
     if summary["servers"] == 1:
-        return sanitize(f"{address} in {count(summary['addresses'], 'name')}")
-    return sanitize(f"{summary['servers']:,} servers, including {text}")
+        return sanitize(f"{label} in {count(summary['addresses'], 'name')}")
+    if (server_count := summary.get("machines", summary["servers"])) == 1:
+        return sanitize(server_of(summary["address"], names))
+    return sanitize(f"{server_count:,} servers, including {text}")
 
 
-def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
+def _override_rows(
+    status: messages.Status, all_entries: Sequence[messages.StandingOrder]
+) -> list[Sequence[Cell]]:
     """Return the summary rows for active drains and forces, so that none is forgotten."""
-    overrides = status.get("overrides", [])
+    entries = [entry for entry in all_entries if entry["kind"] in OVERRIDE_LABELS]
+    merged = overrides_by_server(entries, status.get("server_names", {}))
+    overrides = merged[:_OVERRIDES_SHOWN_MAX] or status.get("overrides", [])
+    total = len(merged) or status.get("overrides_total", 0)
     now = status["at"]
     rows: list[Sequence[Cell]] = []
     for entry in overrides:
@@ -216,12 +237,18 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
         target = f"{override_target(entry)}{scope}{unmatched_note(entry)}"
         text = f"{target}, {format_attribution(entry, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[entry["kind"]], (text, "" if entry["expires_at"] else "warn")))
-    if (extra_count := status.get("overrides_total", 0) - len(overrides)) > 0:
+    if (extra_count := total - len(overrides)) > 0:
         rows.append(("", f"and {count(extra_count, 'more override')}; see dnslbctl overrides"))
     return rows
 
 
-def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: bool = False) -> str:
+def describe_failed_addresses(
+    summary: messages.DeadInDns,
+    age: str,
+    server_by_address: Mapping[str, str],
+    *,
+    brief: bool = False,
+) -> str:
     """Describe how many failed addresses DNS returns, and for which names.
 
     `age` is the formatted time since the first of them failed. `brief` is for the console's
@@ -231,10 +258,15 @@ def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: b
     if extra_count := summary["names"] - len(names):
         names.append(count(extra_count, "more name"))
     phrase = f"{'in DNS for' if summary['observed'] else 'still published for'} {join_words(names)}"
-    if summary["addresses"] == 1:
-        address = record_value(summary["of"][0]["addresses"][0])
-        return f"{address} has been down for {age} but is {phrase}"
+    addresses = sorted({address for lb in summary["of"] for address in lb["addresses"]})
     text = f"{summary['addresses']:,} failed addresses are {phrase}"
+    if len(addresses) == summary["addresses"]:  # Otherwise, the list of names is cut short.
+        servers = group_by_server(addresses, server_by_address)
+        if len(servers) == 1:
+            label = server_list(addresses, server_by_address)
+            return f"{label} has been down for {age} but is {phrase}"
+        if server_by_address:
+            text = f"{len(servers):,} failed servers are {phrase}"
     text_with_age = f"{text}; the first failed {age} ago"
     return text if brief and len(text_with_age) > _BANNER_LENGTH_MAX else text_with_age
 
@@ -344,7 +376,8 @@ def _status_header_lines(
     ]
     lines = [title_line, *paragraph(detail, terminal), *_join_fields(fields, terminal)]
     if (summary := status.get("dead_in_dns")) and summary["since"] is not None:
-        text = sanitize(describe_failed_addresses(summary, age_of(summary["since"], status["at"])))
+        age = age_of(summary["since"], status["at"])
+        text = sanitize(describe_failed_addresses(summary, age, status.get("server_names", {})))
         if not summary["observed"] and any(zone["error"] for zone in status["zones"]):
             text += " (last known state)"
         text = with_record_age(text, status)

@@ -286,7 +286,7 @@ def _endpoint(
     if override := endpoint["override"]:
         # Several addresses can share a check, so its URL would clear their overrides too.
         needs_url = checks_own_address(endpoint) and endpoint["endpoint"] in name
-        target = endpoint["endpoint" if needs_url else "address"]
+        target = endpoint.get("server_name") or endpoint["endpoint" if needs_url else "address"]
         args = f"--lb {report.get('alone', endpoint['lb'])} clear {target}"
         if site := override.get("site"):
             args = f"clear site:{site}"

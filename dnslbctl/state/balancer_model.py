@@ -9,7 +9,7 @@ from dnslbctl.state.endpoint_filters import urgency_rank
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from dnslb.api import messages
 
@@ -125,11 +125,16 @@ class BalancerModel:
             self._sorted_keys = [keys[i] for i in indexes]
         return self._sorted_keys
 
-    def filter_keys(self, keys: Iterable[RowKey], terms: Iterable[str]) -> list[RowKey]:
-        """Return the keys whose row's search text contains all of `terms`."""
+    def filter_keys(
+        self, keys: Iterable[RowKey], terms: Iterable[str], server_by_address: Mapping[str, str]
+    ) -> list[RowKey]:
+        """Return the keys whose row's search text and server name contain all of `terms`."""
         if not self._search_texts:
             self._search_texts = [row.search_text(self.name) for row in self.rows]
         texts = self._search_texts
+        if server_by_address:
+            names = (server_by_address.get(row.address, "") for row in self.rows)
+            texts = [f"{text} {name}" for text, name in zip(texts, names, strict=True)]
         index_by_key = self.row_index_by_key
         matches = [*keys]
         for term in terms:

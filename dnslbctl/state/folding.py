@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    group_by_server,
+)
 from dnslb.api.text import in_more_names
 from dnslbctl.text.output import count
 
@@ -41,21 +46,28 @@ class Occurrence(NamedTuple):
     is_summary: bool = False
     listed_names: Sequence[str] = ()
     """The names that a summary stands for. A daemon of 0.7.0 only counts them."""
+    part: str = ""
+    """What tells apart the items of one named server in one name: an address or a record type."""
 
 
 class Fold(Generic[T]):
     """Items that are shown as one line. Most folds have a single item, which is shown as it is."""
 
-    __slots__ = ("effect", "is_partial", "items", "last_wall", "name_count", "names")
+    __slots__ = ("effect", "is_partial", "items", "last_wall", "name_counts", "names")
 
     def __init__(self, effect: Hashable, items: list[T]) -> None:
         self.effect = effect
         self.items = items
         self.names: set[Hashable] = set()
-        self.name_count = 0
+        self.name_counts: Counter[str] = Counter()
+        """The number of names for each `Occurrence.part`."""
         self.last_wall = 0.0
         self.is_partial = False
         """Whether it may have had more items, which the daemon no longer lists."""
+
+    @property
+    def name_count(self) -> int:
+        return max(self.name_counts.values(), default=0)
 
     def count_text(self, noun: str) -> str:
         text = count(self.name_count, noun)
@@ -88,8 +100,8 @@ def _fold(
         if occurrence is _BOUNDARY:
             latest.clear()
         elif occurrence is not None:
-            effect, name, at, name_count, server, is_summary, listed_names = occurrence
-            names = listed_names or (name,)
+            effect, name, at, name_count, server, is_summary, listed_names, part = occurrence
+            names = [(one, part) for one in listed_names or (name,)]
             wall = _parse_time(at) if at else 0.0
             fold = latest.get(effect)
             if fold and is_summary and fold.last_wall < last_wall_by_server[server] < wall:
@@ -101,7 +113,7 @@ def _fold(
                 fold = latest[effect] = Fold(effect, [])
             fold.items.append(item)
             fold.names.update(names)
-            fold.name_count += name_count
+            fold.name_counts[part] += name_count
             fold.last_wall = wall
             if at and cut_at and wall < _parse_time(cut_at) + _SAME_WRITE_S:
                 fold.is_partial = True
@@ -115,9 +127,11 @@ def _fold(
     return folds
 
 
-def fold_changes(changes: Sequence[messages.Change]) -> list[Fold[messages.Change]]:
-    """Group the changes that have the same state, and remove and add the same addresses."""
-    return _fold(changes, _describe_change, history_cut_at(changes))
+def fold_changes(
+    changes: Sequence[messages.Change], server_by_address: Mapping[str, str] = NO_SERVER_NAMES
+) -> list[Fold[messages.Change]]:
+    """Group the changes that have the same state, and remove and add the same servers."""
+    return _fold(changes, lambda c: _describe_change(c, server_by_address), history_cut_at(changes))
 
 
 def fold_names(
@@ -133,15 +147,20 @@ def history_cut_at(changes: Iterable[messages.Change]) -> str | None:
     return min(times) if len(times) >= FINISHED_CHANGES_MAX else None
 
 
-def _describe_change(change: messages.Change) -> Occurrence | None:
+def _describe_change(
+    change: messages.Change, server_by_address: Mapping[str, str]
+) -> Occurrence | None:
     before = frozenset(change["before"])
     after = frozenset(change["after"])
     if before == after:
         return None
     state = (change["state"], change.get("hold"), change.get("rejected"), change["error"])
-    effect = (state, change["cause"], before - after, after - before, bool(after))
+    removed = frozenset(group_by_server(before - after, server_by_address))
+    added = frozenset(group_by_server(after - before, server_by_address))
+    effect = (state, change["cause"], removed, added, bool(after))
     is_waiting = change["state"] in ("held", "pending")
-    return Occurrence(effect, change["name"], None if is_waiting else change["created_at"])
+    at = None if is_waiting else change["created_at"]
+    return Occurrence(effect, change["name"], at, part=change["type"])
 
 
 def fold_events(events: Iterable[Event], cut_at: str | None = None) -> list[Fold[Event]]:
@@ -163,16 +182,17 @@ def _describe_event(event: Event) -> Occurrence | None:
         return _BOUNDARY
     if kind == "verdict" and ("lb" in event or "more_names" in event):
         name = event.get("lb", id(event))
-        message = health_message(event)
-        server = message.partition(": ")[0]
+        label, _, state = health_message(event).partition(": ")
+        server = event.get("server_name", label)
         return Occurrence(
-            (kind, message),
+            (kind, server, state),
             name,
             at,
             name_count=event.get("more_names", 1),
             server=server,
             is_summary="lb" not in event,
             listed_names=event.get("names", ()),
+            part=event.get("address", ""),
         )
     if kind == "held" and "addresses" in event:
         return Occurrence((kind, event["addresses"]), event.get("id"), at)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.approval_advice import IDS_PER_COMMAND_MAX
+from dnslb.api.server_names import (
+    group_by_server,
+    server_list,
+)
 from dnslb.api.text import join_limited
-from dnslbctl.text.output import address_list, count, sanitize
+from dnslbctl.text.output import count, sanitize
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -41,16 +45,24 @@ def id_batches(ids: Sequence[str]) -> list[list[str]]:
     return [list(ids[start : start + size]) for start in range(0, len(ids), size)]
 
 
-def describe_effects(changes: Iterable[messages.Change]) -> list[tuple[str, str]]:
+def describe_effects(
+    changes: Iterable[messages.Change], server_by_address: Mapping[str, str]
+) -> list[tuple[str, str]]:
     """Return each distinct effect of the changes, with the first few names that it applies to."""
-    names_by_effect: dict[tuple[tuple[str, ...], ...], list[str]] = {}
+    changes_by_effect: dict[object, list[messages.Change]] = {}
     for change in changes:
-        effect = (tuple(sorted(removed_addresses(change))), tuple(sorted(change["after"])))
-        names_by_effect.setdefault(effect, []).append(change["name"])
+        sides = (removed_addresses(change), change["after"])
+        effect = tuple(frozenset(group_by_server(side, server_by_address)) for side in sides)
+        changes_by_effect.setdefault(effect, []).append(change)
     descriptions = []
-    for (removed, remaining), names in names_by_effect.items():
-        action = f"withdraw {address_list(removed)} from" if removed else "update"
-        result = f"leaving {address_list(remaining, 3)}" if remaining else "deleting the record"
+    for group in changes_by_effect.values():
+        names = sorted({change["name"] for change in group})
+        action = "update"
+        if removed := sorted(removed_addresses(*group)):
+            action = f"withdraw {server_list(removed, server_by_address, len(removed))} from"
+        result = "deleting the record"
+        if remaining := sorted({address for change in group for address in change["after"]}):
+            result = f"leaving {server_list(remaining, server_by_address, 3)}"
         text = f"{action} {count(len(names), 'name')}, {result}"
-        descriptions.append((text, sanitize(join_limited(sorted(names), 2))))
+        descriptions.append((sanitize(text), sanitize(join_limited(names, 2))))
     return descriptions

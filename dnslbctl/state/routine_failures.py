@@ -7,6 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.codec import from_time
+from dnslb.api.servers import server_id
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -17,7 +18,7 @@ _SAME_START_S = 45.0
 
 
 class RoutineFailure(NamedTuple):
-    address: str
+    server: str
     since: str
     ended_at: str | None
 
@@ -27,7 +28,7 @@ def routine_failures(
 ) -> list[RoutineFailure]:
     """Return the latest failures with which none of the incidents began, newest first."""
     failures = [
-        RoutineFailure(server["address"], outage["since"], outage["ended_at"])
+        RoutineFailure(server_id(server), outage["since"], outage["ended_at"])
         for server in servers
         for outage in server["recent_outages"]
     ]

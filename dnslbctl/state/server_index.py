@@ -11,7 +11,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.servers import ServerUse, summarize_server, with_stop_advice
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    group_by_server,
+    server_of,
+)
+from dnslb.api.servers import ServerUse, summarize_machine, summarize_server, with_stop_advice
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -22,7 +27,8 @@ if TYPE_CHECKING:
 class ServerKey:
     """The key of a server's row."""
 
-    address: str
+    server: str
+    """Its name, or its address if it has none."""
 
 
 class ServerIndex:
@@ -32,14 +38,17 @@ class ServerIndex:
         self._lbs = lbs
         self._places: dict[str, list[tuple[BalancerModel, int]]] | None = None
         """For each address, the load balancer and row index of each of its endpoints."""
-        self._count: int | None = None
+        self.server_by_address = NO_SERVER_NAMES
+        self._addresses_by_server: dict[str, list[str]] | None = None
+        self._machines: dict[str, messages.Server] = {}
         self._summaries: dict[str, messages.Server] = {}
         self._unstable_alerts: dict[str, messages.Attention] = {}
         self._stop_advice: dict[str, messages.StopAdvice] = {}
 
     def reset(self) -> None:
         """Forget everything, because endpoints were added or removed."""
-        self._places = self._count = None
+        self._places = self._addresses_by_server = None
+        self._machines.clear()
         self._summaries.clear()
 
     def invalidate(self, addresses: Iterable[str]) -> None:
@@ -48,6 +57,15 @@ class ServerIndex:
             return
         for address in addresses:
             self._summaries.pop(address, None)
+            self._machines.pop(server_of(address, self.server_by_address), None)
+
+    def update_names(self, server_by_address: Mapping[str, str]) -> bool:
+        """Replace the names of the servers, and return whether they differ."""
+        if server_by_address == self.server_by_address:
+            return False
+        self.server_by_address = server_by_address
+        self.reset()
+        return True
 
     def update_alerts(self, alerts: Iterable[messages.Attention]) -> bool:
         """Take note of the unstable servers, and return whether those are now others."""
@@ -67,7 +85,7 @@ class ServerIndex:
 
     def stop_advice(self) -> dict[str, messages.StopAdvice]:
         """Return the advice that is still valid, by address."""
-        servers = filter(None, map(self.find, self._stop_advice))
+        servers = (self._summarize(a) for a in self._stop_advice if a in self._index())
         return {server["address"]: server["stop"] for server in servers if "stop" in server}
 
     def stopped_too_early(self) -> list[str]:
@@ -80,24 +98,49 @@ class ServerIndex:
         ]
 
     def __len__(self) -> int:
-        if self._count is None:
-            self._count = len(set[str]().union(*(lb.address_counts for lb in self._lbs.values())))
-        return self._count
+        return len(self._groups())
 
     @property
-    def are_shared(self) -> bool:
-        """Whether names outnumber servers, so that servers are the shorter way to see the state."""
-        return len(self._lbs) > len(self)
+    def are_main_view(self) -> bool:
+        """Whether servers are the better way to see the state: they are named, or the fewer."""
+        return bool(self.server_by_address) or len(self._lbs) > len(self)
 
-    def names_of(self, address: str) -> list[str]:
-        return [name for name, lb in self._lbs.items() if address in lb.address_counts]
+    def addresses_of(self, server: str) -> list[str]:
+        """Return the addresses of the server that has this name or address."""
+        return self._groups().get(server_of(server, self.server_by_address), [])
 
-    def find(self, address: str) -> messages.Server | None:
-        """Return a server as the control API describes it, or None if no name uses it."""
-        return self._summarize(address) if address in self._index() else None
+    def names_of(self, server: str) -> list[str]:
+        addresses = self.addresses_of(server)
+        return [name for name, lb in self._lbs.items() if lb.address_counts.keys() & addresses]
+
+    def find(self, server: str) -> messages.Server | None:
+        """Return the server with this name or address, or None if no name uses it."""
+        server = server_of(server, self.server_by_address)
+        return self._summarize_group(server) if server in self._groups() else None
 
     def all(self) -> list[messages.Server]:
-        return [self._summarize(address) for address in self._index()]
+        """Return the servers as the control API describes them with ``group=1``."""
+        return [self._summarize_group(server) for server in self._groups()]
+
+    def _groups(self) -> dict[str, list[str]]:
+        if self._addresses_by_server is None:
+            addresses = (address for lb in self._lbs.values() for address in lb.address_counts)
+            self._addresses_by_server = group_by_server(addresses, self.server_by_address)
+        return self._addresses_by_server
+
+    def _summarize_group(self, server: str) -> messages.Server:
+        addresses = self._groups()[server]
+        if server in addresses:
+            return self._summarize(server)
+        if server not in self._machines:
+            parts = [self._summarize(address) for address in addresses]
+            uses = [use for address in addresses for use in self._uses(address)]
+            self._machines[server] = summarize_machine(parts, uses, self._unstable_alerts)
+        return self._machines[server]
+
+    def _uses(self, address: str) -> list[ServerUse]:
+        name = self.server_by_address.get(address, "")
+        return [_to_use(lb, lb.rows[index], name) for lb, index in self._index()[address]]
 
     def _index(self) -> dict[str, list[tuple[BalancerModel, int]]]:
         if self._places is None:
@@ -109,14 +152,14 @@ class ServerIndex:
 
     def _summarize(self, address: str) -> messages.Server:
         if (server := self._summaries.get(address)) is None:
-            uses = [_to_use(lb, lb.rows[index]) for lb, index in self._index()[address]]
+            uses = self._uses(address)
             server = summarize_server(address, uses, self._unstable_alerts.get(address))
             server = with_stop_advice(server, self._stop_advice.get(address))
             self._summaries[address] = server
         return server
 
 
-def _to_use(lb: BalancerModel, row: EndpointRow) -> ServerUse:
+def _to_use(lb: BalancerModel, row: EndpointRow, server_name: str) -> ServerUse:
     return ServerUse(
         lb.name,
         row.state,
@@ -129,4 +172,6 @@ def _to_use(lb: BalancerModel, row: EndpointRow) -> ServerUse:
         row.site,
         row.host,
         lb.head["state"],
+        server_name,
+        row.address,
     )

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    server_list,
+)
 from dnslbctl.text.output import format_time_left, record_value, sanitize
 
 if TYPE_CHECKING:
@@ -25,7 +29,11 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
 
 
 def describe_cached_failures(
-    changes: Iterable[messages.Change], now_s: float, *, is_cut: bool
+    changes: Iterable[messages.Change],
+    now_s: float,
+    server_by_address: Mapping[str, str] = NO_SERVER_NAMES,
+    *,
+    is_cut: bool,
 ) -> str:
     """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none.
 
@@ -51,4 +59,7 @@ def describe_cached_failures(
     wait_text = format_time_left(last_expiry_s - now_s)
     number = f"at least {len(entries):,}" if is_cut else f"{len(entries):,}"
     subject = f"{number} withdrawn addresses" if len(entries) > 1 else record_value(address)
+    addresses = sorted({address for _, (_, address) in entries})
+    if not server_by_address.keys().isdisjoint(addresses):
+        subject = sanitize(server_list(addresses, server_by_address, 3))
     return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"

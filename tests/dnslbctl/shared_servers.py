@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dnslb.errors import CommandRefused
@@ -15,6 +15,7 @@ from tests.dnslbctl.daemon import Daemon, running_daemon
 
 HEALTHY = "192.0.2.1"
 FAILED = ("192.0.2.2", "192.0.2.3")
+MACHINES = {f"web{n}": (f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2, 3)}
 
 
 def outage(name_count: int) -> ControllerSim:
@@ -25,6 +26,19 @@ def outage(name_count: int) -> ControllerSim:
     sim.vote_all("up")
     sim.wait(70)
     sim.vote_all(dict.fromkeys(FAILED, "down"))
+    sim.wait(5)
+    return sim
+
+
+def named_servers(name_count: int = 6, *failed: str, **policy: object) -> ControllerSim:
+    """Return a controller whose names share the `MACHINES`, after the addresses ``failed`` did."""
+    pairs = tuple((a, server) for server, addresses in MACHINES.items() for a in addresses)
+    names = (f"n{index:03}.example.org" for index in range(name_count))
+    lbs = (replace(make_balancer(n, *dict(pairs), **policy), server_names=pairs) for n in names)
+    sim = ControllerSim(settings(*lbs, guard=GuardSettings(1.0))).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    sim.vote_all(dict.fromkeys(failed, "down"))
     sim.wait(5)
     return sim
 

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    group_by_server,
+)
 from dnslb.control.history.availability import HealthRecord
 from dnslb.model.grouping import group_by
 
@@ -35,17 +39,37 @@ class _Outage(NamedTuple):
 
 
 def server_availability(
-    records: Iterable[HealthRecord], until_wall: float, addresses: Collection[str] | None = None
+    records: Iterable[HealthRecord],
+    until_wall: float,
+    addresses: Collection[str] | None = None,
+    server_by_address: Mapping[str, str] = NO_SERVER_NAMES,
 ) -> list[messages.ServerAvailability]:
-    """Return the availability of these servers or of all, the worst first."""
+    """Return the availability of these servers or of all, the worst first.
+
+    The addresses that have the same name in ``server_by_address`` share a row.
+    """
     endpoints = [record for record in records if record.address and record.transitions]
     start_wall = min((record.transitions[0][0] for record in endpoints), default=until_wall)
-    rows = [
-        _summarize(group, start_wall, until_wall)
-        for address, group in group_by(endpoints, lambda record: record.address).items()
-        if addresses is None or address in addresses
-    ]
+    by_address = group_by(endpoints, lambda record: record.address)
+    rows = []
+    for server, group in group_by_server(by_address, server_by_address).items():
+        if addresses is None or any(address in addresses for address in group):
+            row = _summarize([r for a in group for r in by_address[a]], start_wall, until_wall)
+            if server not in group:
+                row["server_name"] = server
+                row["addresses"] = group
+            rows.append(row)
     return sorted(rows, key=lambda r: (-r["down_seconds"], -r["partly_down_seconds"], r["address"]))
+
+
+def add_server_names(
+    rows: Iterable[messages.Availability | messages.ServerAvailability],
+    server_by_address: Mapping[str, str],
+) -> None:
+    """Give each row the name that its address has now, if any."""
+    for row in rows:
+        if name := server_by_address.get(row["address"] or ""):
+            row["server_name"] = name
 
 
 def add_in_service_figures(

@@ -153,7 +153,7 @@ class EventLog:
             text += "; if this is frequent, check the host's CPU load"
         else:
             text += "; check whether the host is overloaded or was suspended"
-        self.log("stall", text, now)
+        self.log("stall", text, now, delays_withdrawals=duration_s >= LONG_STALL_S)
         self._unlogged_stalls_s = []
         self._stall_logged_mono = now.mono
 

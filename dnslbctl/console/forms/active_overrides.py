@@ -35,6 +35,7 @@ from dnslbctl.text.output import Line, clock, sanitize
 
 EXTENSION_FIELDS = frozenset({"for", "reason"})
 """The fields that apply only when a drain is extended."""
+_SERVER_SCOPES = ("server", "server-in-name")
 
 
 @dataclass(frozen=True)
@@ -75,7 +76,7 @@ class ActiveDrainForm(Form):
     subject: str = ""
     lb: str | None = None
     server_form: Form | None = None
-    """The form to delegate to when the user extends the drain to all names of the server."""
+    """The form to delegate to when the user extends the drain to the whole server."""
     clearing_form: Form | None = None
     """The form to delegate to when the user chooses to clear the drain."""
 
@@ -83,7 +84,7 @@ class ActiveDrainForm(Form):
         """Return the commands to preview: none for a mere extension, which does not change DNS."""
         if self.clearing_form is not None and values["act"] == "clear":
             return self.clearing_form.preview_commands(values)
-        if self.server_form is not None and values.get("which") == "server":
+        if self.server_form is not None and values.get("which") in _SERVER_SCOPES:
             return self.server_form.preview_commands(values)
         return ()
 
@@ -92,7 +93,7 @@ class ActiveDrainForm(Form):
             clear_values = {name: values[name] for name in values.keys() - EXTENSION_FIELDS}
             evaluation = self.clearing_form.evaluate(clear_values, model)
             return replace(evaluation, hidden_names=EXTENSION_FIELDS)
-        if self.server_form is not None and values.get("which") == "server":
+        if self.server_form is not None and values.get("which") in _SERVER_SCOPES:
             return self.server_form.evaluate(values, model)
         subject = self.subject
         lb = self.lb

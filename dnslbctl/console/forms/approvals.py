@@ -17,6 +17,10 @@ from dnslb.api.approval_advice import (
     SUGGESTED_ARGUMENTS_MAX,
     approve_withdrawals_command,
 )
+from dnslb.api.server_names import (
+    group_by_server,
+    server_list,
+)
 from dnslbctl.console.forms.base import (
     Command,
     Field,
@@ -123,8 +127,9 @@ def _with_rejection_warning(
     addresses = sorted({address for _, failed in failures for address in failed})
     names = sorted({name for name, _ in failures})
     names_text = count(len(names), "name") if names[1:] else sanitize(names[0])
+    servers_text = sanitize(server_list(addresses, model.servers.server_by_address, _LISTED_MAX))
     warnings = (
-        f"clients will keep getting {address_list(addresses, _LISTED_MAX)} for {names_text}",
+        f"clients will keep getting {servers_text} for {names_text}",
         "rejecting a change ends its alert, although nothing is fixed",
     )
     effects = (*map(warning_line, warnings), *evaluation.effects)
@@ -144,18 +149,22 @@ def _withdrawn_by(change: messages.Change, model: ViewModel) -> set[str]:
 def _withdrawals_command(changes: Sequence[messages.Change], model: ViewModel) -> str:
     """Return the `approve --withdrawals` that selects exactly these changes, or "" if none does."""
     addresses = removed_addresses(*changes)
-    listed_addresses = addresses if len(addresses) <= SUGGESTED_ARGUMENTS_MAX else None
+    servers = group_by_server(addresses, model.servers.server_by_address)
+    addresses.update(*map(model.servers.addresses_of, servers))
+    listed_addresses = addresses if len(servers) <= SUGGESTED_ARGUMENTS_MAX else None
     selection = filter(allows_bulk_approval, held_withdrawals(model.changes, listed_addresses))
     if not changes or {c["id"] for c in selection} != {c["id"] for c in changes}:
         return ""
-    return sanitize(approve_withdrawals_command(addresses))
+    return sanitize(approve_withdrawals_command(servers))
 
 
-def build_bulk_approval_form(held_changes: Sequence[messages.Change]) -> ApprovalForm:
+def build_bulk_approval_form(
+    held_changes: Sequence[messages.Change], model: ViewModel
+) -> ApprovalForm:
     """Build the form for exactly these held changes, summed up by their effect."""
     title = f"Review {count(len(held_changes), 'held change')}"
     target_lines: list[Line] = []
-    for text, names in describe_effects(held_changes):
+    for text, names in describe_effects(held_changes, model.servers.server_by_address):
         target_lines += [text_line(text, "bold"), text_line(f"  {names}", "dim")]
     ids = tuple(change["id"] for change in held_changes)
     return ApprovalForm(title, (*target_lines,), (_ACTION_FIELD,), is_risky=True, ids=ids)

@@ -6,7 +6,7 @@ Endpoints for which the daemon would refuse the command are skipped, and the res
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from dnslbctl.console.forms.base import Command, FormEvaluation
@@ -24,6 +24,8 @@ class BulkOverrideForm(PreviewedForm):
 
     row_keys: tuple[RowKey, ...] = ()
     """The selected endpoints; some may be removed while the form is open."""
+    server_by_key: Mapping[RowKey, str] = field(default_factory=dict)
+    """The name of each endpoint's server, if it has one."""
     kind: str = ""
     """The command to send, such as "drain".
 
@@ -31,11 +33,12 @@ class BulkOverrideForm(PreviewedForm):
     """
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        """Return one command per endpoint, grouped by load balancer like the daemon's preview."""
+        """Return one command per endpoint or named server, in the order of the daemon's preview."""
         kind = values.get("kind", self.kind)
         lb_names = [*dict.fromkeys(lb for lb, _ in self.row_keys)]
         keys = sorted(self.row_keys, key=lambda key: lb_names.index(key[0]))
-        return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
+        targets = dict.fromkeys((lb, self.server_by_key.get((lb, id_), id_)) for lb, id_ in keys)
+        return [{"kind": kind, "subjects": [subject], "lb": lb} for lb, subject in targets]
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
         lb_names = [lb for lb, id_ in self.row_keys if model.find_endpoint((lb, id_)) is not None]
@@ -62,30 +65,35 @@ class BulkOverrideForm(PreviewedForm):
 class BulkServerForm(BulkOverrideForm):
     """The form that applies one kind of override to several servers, each in all its names."""
 
-    addresses: tuple[str, ...] = ()
+    servers: tuple[str, ...] = ()
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         kind = values.get("kind", self.kind)
-        return [{"kind": kind, "subjects": [address]} for address in self.addresses]
+        return [{"kind": kind, "subjects": [server]} for server in self.servers]
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        addresses_text = f": {address_list(self.addresses, 3)}"
-        return ([(count(len(self.addresses), "server"), "bold"), (addresses_text, "")],)
+        servers_text = f": {address_list(self.servers, 3)}"
+        return ([(count(len(self.servers), "server"), "bold"), (servers_text, "")],)
 
 
-def build_bulk_form(command: str, keys: Sequence[RowKey | ServerKey]) -> BulkOverrideForm:
+def build_bulk_form(
+    command: str, keys: Sequence[RowKey | ServerKey], model: ViewModel
+) -> BulkOverrideForm:
     """Build the form for the command "drain", "force" or "clear"."""
-    addresses = tuple(key.address for key in keys if isinstance(key, ServerKey))
+    servers = tuple(key.server for key in keys if isinstance(key, ServerKey))
     label = command.capitalize()
-    noun = "overrides" if command == "clear" else "servers" if addresses else "endpoints"
+    noun = "overrides" if command == "clear" else "servers" if servers else "endpoints"
     fields = {"drain": (REASON, DURATION), "force": build_force_fields(is_up=True), "clear": ()}
-    make_form = partial(BulkServerForm, addresses=addresses) if addresses else BulkOverrideForm
+    make_form = partial(BulkServerForm, servers=servers) if servers else BulkOverrideForm
+    rows = {key: model.find_endpoint(key) for key in keys if isinstance(key, tuple)}
+    names = model.servers.server_by_address
     return make_form(
         f"{label} {noun}",
         fields=fields[command],
         submit_label=label,
         is_risky=command != "clear",
         expiry_phrase=f"the {'drains' if command == 'drain' else 'overrides'} expire",
-        row_keys=tuple(key for key in keys if isinstance(key, tuple)),
+        row_keys=tuple(rows),
+        server_by_key={k: names[r.address] for k, r in rows.items() if r and r.address in names},
         kind=command,
     )

@@ -22,16 +22,23 @@ class EndpointScope(NamedTuple):
     """How many other names use the server."""
     site: str = ""
     """The site to offer, if any."""
+    server_name: str = ""
+    """The server's name, if it has one. The default scope then covers all of its addresses."""
 
     def fields(self) -> tuple[Field, ...]:
         """Return the field that selects the scope, unless there is only one."""
+        server = sanitize(self.server_name) or "this server"
         choices = [("endpoint", "this endpoint")]
+        if self.server_name:
+            choices = [("server-in-name", f"{server} in this name")]
         if self.other_name_count:
-            choices.append(("server", f"this server in all {self.other_name_count + 1:,} names"))
+            choices.append(("server", f"{server} in all {self.other_name_count + 1:,} names"))
+        if self.server_name:
+            choices.append(("endpoint", "this endpoint"))
         if self.site:
             choices.append(("site", f"all of site {sanitize(self.site)}"))
         is_costly = self.other_name_count > 0
-        field = Field("which", "scope", "endpoint", choices=tuple(choices), is_costly=is_costly)
+        field = Field("which", "scope", choices[0][0], choices=tuple(choices), is_costly=is_costly)
         return (field,) if choices[1:] else ()
 
     def lines(self) -> tuple[Line, ...]:
@@ -39,14 +46,17 @@ class EndpointScope(NamedTuple):
         if not self.other_name_count:
             return ()
         verb = "uses" if self.other_name_count == 1 else "use"
-        text = f"{count(self.other_name_count, 'other name')} {verb} {record_value(self.address)}"
+        server = record_value(self.server_name or self.address)
+        text = f"{count(self.other_name_count, 'other name')} {verb} {server}"
         return ([(text, "warn")],)
 
     def command(self, kind: str, values: Mapping[str, str]) -> Command:
         """Return the command for the scope that `values` selects."""
         match values.get("which"):
             case "server":
-                return {"kind": kind, "subjects": [self.address]}
+                return {"kind": kind, "subjects": [self.server_name or self.address]}
+            case "server-in-name":
+                return {"kind": kind, "subjects": [self.server_name], "lb": self.lb}
             case "site":
                 return {"kind": kind, "subjects": [f"site:{self.site}"]}
             case _ if self.lb is None:
@@ -63,4 +73,6 @@ def endpoint_scope(key: RowKey, model: ViewModel) -> EndpointScope:
     lb, subject = key
     if (row := model.find_endpoint(key)) is None:
         return EndpointScope(subject, lb)
-    return EndpointScope(subject, lb, row.address, len(model.servers.names_of(row.address)) - 1)
+    other_name_count = len(model.servers.names_of(row.address)) - 1
+    server_name = model.servers.server_by_address.get(row.address, "")
+    return EndpointScope(subject, lb, row.address, other_name_count, server_name=server_name)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api import messages
+from dnslb.api.servers import server_id
 from dnslbctl.console.forms.base import Command, Field
 from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, text_line
@@ -19,18 +20,18 @@ from dnslbctl.text.output import Line, record_value, sanitize
 class ServerForm(PreviewedForm):
     """The form that sends the command `kind`, or the chosen one, for a server or its site."""
 
-    address: str
+    server: str
     kind: str = ""
     site: str = ""
     context: RenderContext
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        subject = f"site:{self.site}" if values.get("which") == "site" else self.address
+        subject = f"site:{self.site}" if values.get("which") == "site" else self.server
         return ({"kind": values.get("kind", self.kind), "subjects": [subject]},)
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        if (server := model.servers.find(self.address)) is None:
-            return (text_line(f"{record_value(self.address)} is no longer in any name"),)
+        if (server := model.servers.find(self.server)) is None:
+            return (text_line(f"{record_value(self.server)} is no longer in any name"),)
         return (server_line(server, self.context),)
 
 
@@ -52,7 +53,7 @@ def build_server_form(command: str, server: messages.Server, context: RenderCont
         submit_label=label,
         is_risky=command != "clear",
         expiry_phrase=f"the {'drain' if command == 'drain' else 'override'} expires",
-        address=server["address"],
+        server=server_id(server),
         kind=command,
         site=site,
         context=context,

@@ -44,14 +44,16 @@ def alert_details(
     return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message_lines)
 
 
-def server_details(formatter: RowFormatter, address: str, *, is_page: bool = False) -> list[Line]:
+def server_details(formatter: RowFormatter, key: str, *, is_page: bool = False) -> list[Line]:
     """Return the details of a server. A page has no key hint, because it takes no commands."""
     model = formatter.model
-    if (server := model.servers.find(address)) is None:
+    if (server := model.servers.find(key)) is None:
         return []
-    withdrawals = [] if is_page else held_withdrawals(model.changes, (address,))
+    withdrawals = (
+        [] if is_page else held_withdrawals(model.changes, model.servers.addresses_of(key))
+    )
     held_count = sum(not change.get("rejected") for change in withdrawals)
-    return server_lines(server, held_count, model.servers.names_of(address), formatter)
+    return server_lines(server, held_count, model.servers.names_of(key), formatter)
 
 
 def endpoint_details(
@@ -63,7 +65,7 @@ def endpoint_details(
     """
     model = formatter.model
     if isinstance(key, ServerKey):
-        return server_details(formatter, key.address)
+        return server_details(formatter, key.server)
     if isinstance(key, SteeredKey):
         entry = find_steered(model.status, key.name)
         return [] if entry is None else steered_lines(entry)
@@ -86,13 +88,16 @@ def endpoint_details(
         dns_state=dns_state,
     )
     if advice := model.servers.stop_advice().get(row.address):
-        lines[1:1] = stop_lines({row.address: advice}, formatter.terminal)
+        lines[1:1] = stop_lines(
+            {row.address: advice}, formatter.terminal, model.servers.server_by_address
+        )
     return lines
 
 
 def change_details(formatter: RowFormatter, key: str | FoldKey) -> list[Line]:
     if fold := formatter.change_folds.find(key):
-        return folded_change_lines(fold.items, formatter.state_label(fold.items[0]))
+        state = formatter.state_label(fold.items[0])
+        return folded_change_lines(fold.items, state, formatter.model.servers.server_by_address)
     change = formatter.model.newest_by_id.get(str(key))
     if change is None:
         return []

@@ -6,6 +6,9 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any
 
+from dnslb.api.server_names import (
+    server_of,
+)
 from dnslbctl.console.folded_rows import FoldedRows
 from dnslbctl.console.panes import row_filter_sort
 from dnslbctl.console.panes.multiselect import MarkedRows
@@ -100,7 +103,7 @@ class PaneManager:
 
     def _endpoint_exists(self, key: Hashable) -> bool:
         if isinstance(key, ServerKey):
-            return self._model.servers.find(key.address) is not None
+            return self._model.servers.find(key.server) is not None
         return isinstance(key, tuple) and self._model.find_endpoint(key) is not None
 
     def _is_held_change(self, key: Hashable) -> bool:
@@ -121,14 +124,14 @@ class PaneManager:
                 self.paint_subtitle(pane)
 
     def choose_first_view(self) -> bool:
-        """Start with the servers if names outnumber them, and return whether that happened now.
+        """Start with the servers if they are the main view, and return whether that happened now.
 
         Later updates never switch the view.
         """
         if self._has_chosen_view or not self._model.lbs:
             return False
         self._has_chosen_view = True
-        self._fmt.shows_servers = self._model.servers.are_shared
+        self._fmt.shows_servers = self._model.servers.are_main_view
         return self._fmt.shows_servers
 
     def switch_view(self) -> None:
@@ -186,7 +189,8 @@ class PaneManager:
                 return row_filter_sort.member_keys(model, terms, order)
             case "changes":
                 changes = row_filter_sort.matching_changes(model, terms, order)
-                return self._fmt.change_folds.list_keys(fold_changes(changes))
+                folds = fold_changes(changes, self._model.servers.server_by_address)
+                return self._fmt.change_folds.list_keys(folds)
             case _:
                 events = row_filter_sort.matching_events(model, terms)
                 is_cut = model.events and model.events[0]["seq"] > 1
@@ -252,7 +256,9 @@ class PaneManager:
             row_key = self._folds[pane].fold_containing(row_key)
         elif isinstance(row_key, tuple) and self._fmt.shows_servers:
             row = self._model.find_endpoint(row_key)
-            row_key = row and ServerKey(row.address)
+            row_key = row and ServerKey(
+                server_of(row.address, self._model.servers.server_by_address)
+            )
         if self.panes[pane].rows.select(row_key) and alert is not None:
             self._alert_jumps_by_pane[pane] = (row_key, alert_key, alert["since"])
 

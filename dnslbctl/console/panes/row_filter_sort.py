@@ -9,7 +9,10 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
-from dnslb.api.servers import shown_state, sort_servers
+from dnslb.api.server_names import (
+    group_by_server,
+)
+from dnslb.api.servers import server_id, shown_state, sort_servers
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.console.steered_rows import steered_keys, steered_search_text
 from dnslbctl.pages.alerts import root_cause_alerts
@@ -72,7 +75,9 @@ def endpoint_keys(
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
         if terms:
-            if matching_keys := balancer.filter_keys(_sorted_keys(balancer, sort_order), terms):
+            sorted_keys = _sorted_keys(balancer, sort_order)
+            names = model.servers.server_by_address
+            if matching_keys := balancer.filter_keys(sorted_keys, terms, names):
                 keys += (balancer.name, *matching_keys)
             continue
         keys.append(balancer.name)
@@ -83,13 +88,14 @@ def endpoint_keys(
 
 def server_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
     servers = [s for s in model.servers.all() if not terms or matches(terms, _server_text(s))]
-    return [ServerKey(s["address"]) for s in sort_servers(servers, [_SERVER_SORT_KEYS[sort_order]])]
+    return [ServerKey(server_id(s)) for s in sort_servers(servers, [_SERVER_SORT_KEYS[sort_order]])]
 
 
 def _server_text(server: messages.Server) -> str:
     sites = [f"site:{site}" for site in server["sites"]]
     state = shown_state(server).replace("-", " ")
-    return " ".join([server["address"], *server["hosts"], *sites, state, server["cause"]])
+    labels = [server_id(server), *server.get("addresses", ()), *server["hosts"]]
+    return " ".join([*labels, *sites, state, server["cause"]])
 
 
 def _sorted_keys(balancer: BalancerModel, sort_order: str) -> Sequence[RowKey]:
@@ -139,13 +145,16 @@ def matching_changes(
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort_order != SORT_NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
-    return [change for change in changes if not terms or matches(terms, _change_text(change))]
+    return [
+        change for change in changes if not terms or matches(terms, _change_text(change, model))
+    ]
 
 
-def _change_text(change: messages.Change) -> str:
+def _change_text(change: messages.Change, model: ViewModel) -> str:
+    servers = group_by_server(change["before"] + change["after"], model.servers.server_by_address)
     return (
         f"{change['name']} {change['type']} {change['state']} {change['before']} "
-        f"{change['after']} {change['reason']} {change['id']}"
+        f"{change['after']} {change['reason']} {change['id']} {[*servers]}"
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Hashable, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.servers import server_id
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.steered_rows import SteeredKey
@@ -51,10 +52,12 @@ class SelectionResolver:
         """Return the selected server, or the one that the selected alert is about."""
         key = self.row_key()
         if isinstance(key, ServerKey):
-            return self._model.servers.find(key.address)
+            return self._model.servers.find(key.server)
         alert = self.alert()
         if alert is not None and alert["kind"] == Kind.UNSTABLE:
             return self._model.servers.find(alert["subject"])
+        if alert is not None and "server_name" in alert and "name" not in alert["about"]:
+            return self._model.servers.find(alert["server_name"])  # Its override is for all names.
         return None
 
     def held_changes(self) -> list[messages.Change]:
@@ -62,7 +65,8 @@ class SelectionResolver:
         if (alert := self.alert()) is not None:
             return self._model.held_changes_of_alert(alert)
         if self._pane_manager.active == "endpoints":
-            addresses = {key.address for key in self.targets() if isinstance(key, ServerKey)}
+            servers = [key.server for key in self.targets() if isinstance(key, ServerKey)]
+            addresses = {a for server in servers for a in self._model.servers.addresses_of(server)}
             withdrawals = held_withdrawals(self._model.changes, addresses)
             return [change for change in withdrawals if not change.get("rejected")]
         if self._pane_manager.active != "changes":
@@ -83,7 +87,7 @@ class SelectionResolver:
             if isinstance(name := self.row_key(), str):
                 return self._pane_manager.endpoints_of(name)
         if (server := self.server()) is not None:
-            return [ServerKey(server["address"])]
+            return [ServerKey(server_id(server))]
         selection = self.endpoint()
         return [] if selection is None else [selection[0]]
 
@@ -137,7 +141,7 @@ class SelectionResolver:
         if (selection := self.endpoint()) is not None:
             return selection[1].address
         if (server := self.server()) is not None:
-            return server["address"].removesuffix(".")
+            return server_id(server).removesuffix(".")
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
         key = self.row_key()

@@ -79,7 +79,7 @@ class IncidentsScreen(OverlayScreen):
             self._fetched_at = reply.at
             self._show_rows(())
             notes += [[(f"Note: {sanitize(reply.missing)}", "warn")]] if reply.missing else []
-            servers = (await self._fetch("/availability/servers")).value
+            servers = (await self._fetch("/availability/servers?group=1")).value
         except Failed as error:
             subject = "The other failures" if self._fetched_at else "The incidents"
             notes.append([(f"{subject} are unavailable: {sanitize(str(error))}", "bad")])
@@ -116,7 +116,7 @@ class IncidentsScreen(OverlayScreen):
         if not isinstance(event, RowOpened) or self.app.screen is not self:
             return
         if isinstance(event.key, RoutineFailure):
-            await self._open_server(event.key.address)
+            await self._open_server(event.key.server)
         elif isinstance(event.key, int):
             await self._open_timeline(self._incidents[event.key])
 

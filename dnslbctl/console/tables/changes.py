@@ -10,7 +10,7 @@ from dnslb.api.codec import from_time
 from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.rows import CHANGES
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.changes import summarize_address_diff
+from dnslbctl.pages.changes import summarize_server_diff
 from dnslbctl.text.output import Span, format_time_left, sanitize
 
 
@@ -21,6 +21,8 @@ class _ChangeRow:
     change: messages.Change
     record: Span
     """The changed record, or the number of names in a folded row."""
+    folded: Sequence[messages.Change] = ()
+    """All changes of a folded row."""
 
 
 class ChangeTable(Table[_ChangeRow]):
@@ -39,7 +41,7 @@ class ChangeTable(Table[_ChangeRow]):
         folds = self._fmt.change_folds
         if fold := folds.find(key):
             names = f"{self._fmt.fold_symbol(folds, key)} {fold.count_text('name')}"
-            return _ChangeRow(fold.items[0], (names, "bold"))
+            return _ChangeRow(fold.items[0], (names, "bold"), fold.items)
         if isinstance(key, str) and key in self._model.newest_by_id:
             change = self._model.newest_by_id[key]
             indent = "  " if folds.is_nested(key) else ""
@@ -52,7 +54,10 @@ class ChangeTable(Table[_ChangeRow]):
 
     def _addresses(self, row: _ChangeRow) -> Span:
         _, tone = CHANGES[row.change["state"]]
-        return sanitize(summarize_address_diff(row.change)), tone if tone != "ok" else ""
+        diff = summarize_server_diff(
+            row.folded or [row.change], self._model.servers.server_by_address
+        )
+        return sanitize(diff), tone if tone != "ok" else ""
 
     def _timing(self, row: _ChangeRow) -> Span:
         """Show a change's remaining wait, its age, or how long it took to publish."""

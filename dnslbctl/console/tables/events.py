@@ -13,7 +13,7 @@ from dnslbctl.text.display_terms import event_label
 from dnslbctl.text.output import Span, sanitize
 
 _ERROR_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
-_WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
+_WARNING_EVENTS = frozenset({"held", "notice", "config-refused", "config-problem"})
 
 
 @dataclass(slots=True)
@@ -60,4 +60,6 @@ def _tone(event: Event) -> str:
     kind = str(event.get("kind", ""))
     if kind in _ERROR_EVENTS:
         return "bad"
+    if kind == "stall":
+        return "warn" if event.get("delays_withdrawals") else "dim"
     return "warn" if kind in _WARNING_EVENTS else ""

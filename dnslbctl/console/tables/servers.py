@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from dnslb.api import messages
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.servers import cause_cell, dns_cell, server_label, state_cell
+from dnslbctl.pages.servers import cause_cell, dns_cell, server_cell, state_cell
 from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text.output import Span, display_width, sanitize
 
@@ -20,7 +20,7 @@ class ServerTable(Table[messages.Server]):
 
     def _declare_columns(self, width: int) -> Sequence[Column[messages.Server]]:
         servers = self._model.servers.all()
-        label_width = max((display_width(server_label(server)) for server in servers), default=0)
+        label_width = max((display_width(server_cell(server)) for server in servers), default=0)
         dns_width = 2 * len(f"{len(self._model.lbs):,}") + 4
         return (
             Column("server", min(max(label_width, 7), _SERVER_WIDTH_MAX), cell=self._label),
@@ -40,10 +40,10 @@ class ServerTable(Table[messages.Server]):
         return [Column("site", min(max(width, 4), _SITE_WIDTH_MAX), cell=self._sites, drop_rank=2)]
 
     def _find_row(self, key: ServerKey) -> messages.Server | None:
-        return self._model.servers.find(key.address)
+        return self._model.servers.find(key.server)
 
     def _label(self, server: messages.Server) -> Span:
-        return server_label(server), "bold"
+        return server_cell(server), "bold"
 
     def _sites(self, server: messages.Server) -> Span:
         return sanitize(",".join(server["sites"])), ""

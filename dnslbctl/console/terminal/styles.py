@@ -112,11 +112,11 @@ class TextStyler:
         style_by_tone = _colour_styles(palette) if self.colour else _MONOCHROME_STYLES
         self._styles_by_tone = {tone: Style.parse(text) for tone, text in style_by_tone.items()}
 
-    def cursor_style(self, *, has_focus: bool) -> Style:
-        """Return the style of the selected row."""
+    def cursor_style(self) -> Style:
+        """Return the style of the selected row in the focused list."""
         if not self.colour:
-            return Style(reverse=True) if has_focus else Style(underline=True)
-        return Style(bgcolor=self.palette.cursor_background, bold=has_focus or None)
+            return Style(reverse=True)
+        return Style(bgcolor=self.palette.cursor_background, bold=True)
 
     def style(self, tone: str) -> Style:
         return self._styles_by_tone[tone]

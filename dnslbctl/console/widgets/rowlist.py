@@ -39,9 +39,6 @@ to be meant for the previous row.
 """
 _MEASURING_CONSOLE = Console()
 """The console that Rich requires for wrapping; nothing is printed to it."""
-_SELECTED_UNFOCUSED = 1
-_SELECTED_FOCUSED = 2
-"""The states of the selected row: in an unfocused list, and in the focused list."""
 
 
 @lru_cache(maxsize=512)
@@ -298,10 +295,9 @@ class RowList(Widget, can_focus=True):
         index, line_idx = self._line_map[y - 1]
         key = self.keys[index]
         lines = self._lines_of(index)
-        highlight = 0
-        if key == self.key:
-            highlight = _SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED
-        cursor_mark = ">" if highlight and not line_idx else " "
+        is_selected = key == self.key
+        highlight = is_selected and self.has_focus
+        cursor_mark = ">" if is_selected and not line_idx else " "
         gutter = cursor_mark + (self._row_mark if key in self._marked_keys else " ")
         # The row may have become shorter since its lines were mapped.
         return tuple(lines[line_idx]) if line_idx < len(lines) else (), highlight, has_thumb, gutter
@@ -327,10 +323,10 @@ class RowList(Widget, can_focus=True):
         content = self._drawn_lines_by_y[y] = self._line_content(y)
         base_style = self._base_style = self._base_style or self.rich_style
         match content:
-            case (tuple() as cells, int() as highlight, bool() as has_thumb, str() as gutter):
+            case (tuple() as cells, bool() as highlight, bool() as has_thumb, str() as gutter):
                 style = base_style
                 if highlight:
-                    style += self._styler.cursor_style(has_focus=highlight == _SELECTED_FOCUSED)
+                    style += self._styler.cursor_style()
                 return self._draw(cells, style, gutter, has_thumb=has_thumb)
             case (True, _, _):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
