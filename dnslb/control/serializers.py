@@ -143,6 +143,8 @@ def status_message(
     }
     if not message["names_awaiting_checks"]:
         del message["names_awaiting_checks"]
+    if rising_count := sum(view.only_awaits_up_after for view in unhealthy_lbs):
+        message["names_awaiting_up_after"] = rising_count
     if status.server_by_address:
         message["server_names"] = dict(status.server_by_address)
     return message

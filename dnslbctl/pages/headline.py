@@ -123,7 +123,8 @@ def _health_headline(status: messages.Status) -> Headline | None:
         return Headline("STARTING", "warn", f"The first page checks are done for {progress}.")
     if tally["unknown"]:
         return Headline("UNVERIFIED", "warn", _unknown_reason(status))
-    if tally["healthy"] < tally["total"]:
+    rising_count = status.get("names_awaiting_up_after", 0)
+    if tally["healthy"] + rising_count < tally["total"]:
         affected_text = f"{tally['total'] - tally['healthy']:,} of {count(tally['total'], 'name')}"
         detail = f"Some endpoints are not healthy; this affects {affected_text}."
         return Headline("DEGRADED", "warn", detail)
@@ -131,6 +132,8 @@ def _health_headline(status: messages.Status) -> Headline | None:
     # up.
     if down_in_dns and down_in_dns["addresses"]:
         return Headline("DEGRADED", "warn", "An address in DNS is failing its health check.")
+    if rising_count:
+        return Headline("UPDATING", "warn", "New addresses are up, and are waiting for up-after.")
     if not tally["total"]:
         return Headline("IDLE", "aside", "There are no load balancers.")
     return None
