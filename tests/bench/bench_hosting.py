@@ -1,26 +1,25 @@
 """Measures a hosting company's workload: many names with bare addresses on three HTTPS servers.
 
-    python tests/bench/bench_hosting.py [--names 200 2000] [--rows kill restart] [--members 3]
-                                        [--programs dnslb powerdns baseline] [--baseline WHEEL]
-
-Each program and size gets its own reference installation, which needs root. The rows are:
+Each program and size gets its own reference installation, which needs root. With --names, all names
+are in one zone. With --zones, each has its own, and BIND has the manual's settings for many zones.
+The rows are:
 
     start        from the first start until all names are healthy; always measured
     idle         CPU and memory while nothing fails
     kill         from killing a web server until it has left all names
-    limited      the same while each process has a third of a core
+    recovery     from starting a killed server until it is back in all names
+    limited      the same as kill, while each process has a third of a core
     application  the same if the server returns 502 for all sites; PowerDNS checks only the port
     restart      the same as kill, if the program has only just been started again
 
-CPU and memory are those of the busiest member, without BIND. No row should page. Reported, not
-asserted.
+Each change is timed at the primary, and then at the secondary. CPU and memory are those of the
+busiest member, without BIND. No row should page.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import signal
 import socket
 import sys
 import tempfile
@@ -28,33 +27,32 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-
-import pytest
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from typing import NamedTuple
 
 from dnslb.api.text import plural
 from dnslb.net.dns.wire import encode_query
-from tests.bench.bench_short_of_cpu import limited_cpu
+from tests.bench.cpu_limit import limited_cpu
+from tests.bench.options import UsageError, bounded
+from tests.bench.output import Table, print_progress
 from tests.bench.side_by_side.baseline import add_baseline_option, unpacked_wheel
-from tests.bench.side_by_side.command import describe_machine, print_progress
-from tests.bench.side_by_side.figures import render_text_table
 from tests.bench.side_by_side.programs import (
     DNSLB_SCRIPT,
     CheckWorkload,
     PowerDns,
-    ProgramNotFound,
     Site,
     cpu_s,
     resident_mb,
 )
 from tests.system.ports import HOST
 from tests.system.reference.installation import ReferenceInstallation, reference_installation
-from tests.system.reference.name_servers import PRIMARY, ZONE
+from tests.system.reference.name_servers import PRIMARY, SECONDARY, ZONE
 from tests.system.reference.web_server import WebServer
 
-ROWS = ("idle", "kill", "limited", "application", "restart")
+SMALLEST = "--names 10 --zones 10 --programs dnslb --rows kill recovery"
+ROWS = ("idle", "kill", "recovery", "limited", "application", "restart")
 PROGRAMS = ("dnslb", "powerdns", "baseline")
+DEFAULT_NAME_COUNTS = (200, 2000)
+DEFAULT_ZONE_COUNT = 1000
 NAMES_MAX = 10_000
 SAMPLE_SIZE = 20
 POLL_S = 0.05
@@ -65,10 +63,22 @@ IDLE_S = 20.0
 HEALTHY_WAIT_S_MAX = 1800.0
 
 
+Address = tuple[str, int]
+
+
+class Size(NamedTuple):
+    name_count: int
+    zone_per_name: bool
+
+    def __str__(self) -> str:
+        return plural(self.name_count, "zone" if self.zone_per_name else "name")
+
+
 class DnslbOnSite:
     """The members of dnslb, whose records the primary serves."""
 
     dns_address = (PRIMARY, 53)
+    secondary_address = (SECONDARY, 53)
 
     def __init__(self, site: ReferenceInstallation) -> None:
         self._site = site
@@ -93,6 +103,8 @@ class DnslbOnSite:
 class PowerDnsOnSite(PowerDns):
     """PowerDNS with a LUA record for each name, which checks the port every second."""
 
+    secondary_address = None
+
     def __init__(self, site: ReferenceInstallation) -> None:
         zone = Site(ZONE, [server.ipv4 for server in site.servers])
         super().__init__(site.directory / "powerdns", CheckWorkload([zone], 443, interval_s=1))
@@ -115,38 +127,56 @@ class Trial:
     """Measures the rows for one program, each after the previous fault has been repaired."""
 
     def __init__(
-        self, site: ReferenceInstallation, program: DnslbOnSite | PowerDnsOnSite, timeout_s: float
+        self,
+        title: str,
+        site: ReferenceInstallation,
+        program: DnslbOnSite | PowerDnsOnSite,
+        timeout_s: float,
     ) -> None:
+        self._title = title
         self._site = site
         self._program = program
         self._timeout_s = timeout_s
         self._failed_server: WebServer | None = None
+        self._started_at = 0.0
+        self._counted_page_ids: set[str] = set()
+        self.results: dict[str, str] = {}
 
-    def run(self, rows: Sequence[str]) -> Iterator[tuple[str, str]]:
-        """Yield each row's name and result."""
+    def start(self) -> None:
+        self._started_at = time.monotonic()
+        self._program.start()
+
+    def finish_start(self) -> bool:
+        """Record the row `start` if all names are healthy by now, and return whether they are."""
+        elapsed_s = time.monotonic() - self._started_at
+        if self._is_healthy():
+            self._record("start", f"{elapsed_s:.0f} s ({max(self._cpu_times()):.1f} CPU-s)")
+        elif elapsed_s > HEALTHY_WAIT_S_MAX:
+            raise TimeoutError("the names did not become healthy")
+        return "start" in self.results
+
+    def measure(self, row: str) -> None:
         measure_by_row: dict[str, Callable[[], str]] = {
-            "start": self._first_start,
             "idle": self._idle,
             "kill": lambda: self._failover(self._site.servers[0]),
+            "recovery": self._recovery,
             "limited": self._limited,
             "application": self._application,
             "restart": self._restart,
         }
-        for row in ("start", *rows):
-            old_pages = self._page_ids()
+        if row != "recovery":
             self._repair()
-            text = measure_by_row[row]()
-            time.sleep(SETTLE_S)
-            if pages := self._page_ids() - old_pages:
-                text += f", {plural(len(pages), 'page')}"
-            yield row, text
+        text = measure_by_row[row]()
+        time.sleep(SETTLE_S)
+        self._record(row, text)
 
-    def _first_start(self) -> str:
-        began_at = time.monotonic()
-        self._program.start()
-        self._wait_until_healthy()
-        used_s = max(self._cpu_times())
-        return f"{time.monotonic() - began_at:.0f} s ({used_s:.1f} CPU-s)"
+    def _record(self, row: str, text: str) -> None:
+        page_ids = {message["id"] for message in self._site.pager.messages}
+        if new_ids := page_ids - self._counted_page_ids:
+            text += f", {plural(len(new_ids), 'page')}"
+        self._counted_page_ids = page_ids
+        self.results[row] = text
+        print_progress(f"{self._title}, {row}: {text}; load {os.getloadavg()[0]:.1f}")
 
     def _idle(self) -> str:
         old_times = self._cpu_times()
@@ -171,46 +201,67 @@ class Trial:
     def _failover(
         self, server: WebServer, fail: Callable[[WebServer], None] = WebServer.stop
     ) -> str:
+        self._failed_server = server
+        return self._time_change(lambda: fail(server))
+
+    def _recovery(self) -> str:
+        if self._failed_server is not self._site.servers[0]:  # The previous row was not `kill`.
+            self._repair()
+            self._failover(self._site.servers[0])
+            time.sleep(SETTLE_S)
+        return self._time_change(self._restore_server)
+
+    def _time_change(self, change: Callable[[], None]) -> str:
+        """Change a server's health, and describe how long the name servers take to follow."""
         old_times = self._cpu_times()
         began_at = time.monotonic()
-        self._failed_server = server
-        fail(server)
+        change()
+        text = self._time_until_served(self._program.dns_address, began_at, old_times)
+        if (secondary := self._program.secondary_address) is not None:
+            text += f", secondary {self._time_until_served(secondary, began_at, old_times)}"
+        return text
+
+    def _time_until_served(self, server: Address, began_at: float, old_times: list[float]) -> str:
         # Querying all names can take longer than the failover, so a sample is timed first.
         all_names = sorted(self._site.names, reverse=True)
         names = all_names[:: max(1, len(all_names) // SAMPLE_SIZE)]
         while True:
-            self._wait_for_names(names, began_at + self._timeout_s)
+            self._wait_for_names(server, names, began_at + self._timeout_s)
             elapsed_s = time.monotonic() - began_at
             used_s = self._cpu_s_since(old_times)
-            names = self._wait_for_names(all_names, deadline=began_at)
+            names = self._wait_for_names(server, all_names, deadline=began_at)
             if not names:
                 return f"{elapsed_s:.1f} s ({used_s:.2f} CPU-s)"
             if elapsed_s >= self._timeout_s:
-                return f"in {plural(len(names), 'name')} after {self._timeout_s:g} s"
+                return f"{plural(len(names), 'name')} outdated after {self._timeout_s:g} s"
 
-    def _repair(self) -> None:
-        if (server := self._failed_server) is not None:
-            self._failed_server = None
+    def _restore_server(self) -> None:
+        server, self._failed_server = self._failed_server, None
+        if server is not None:
             server.fail_requests(0)
             server.start()
-            self._wait_until_healthy()
-            time.sleep(SETTLE_S)
 
-    def _wait_until_healthy(self) -> None:
+    def _repair(self) -> None:
+        self._restore_server()
         deadline = time.monotonic() + HEALTHY_WAIT_S_MAX
-        if self._wait_for_names(self._site.names, deadline):
-            raise TimeoutError("some names still lack a server")
-        while not self._program.is_healthy():
+        is_healthy = self._is_healthy()
+        while not is_healthy:
             if time.monotonic() > deadline:
                 raise TimeoutError("the names did not become healthy")
-            time.sleep(STATUS_POLL_S)
+            is_healthy = self._is_healthy()
+            time.sleep(STATUS_POLL_S)  # Also lets the last writes settle.
 
-    def _wait_for_names(self, names: Sequence[str], deadline: float) -> list[str]:
+    def _is_healthy(self) -> bool:
+        if not self._program.is_healthy():
+            return False
+        return not self._wait_for_names(self._program.dns_address, self._site.names, deadline=0)
+
+    def _wait_for_names(self, server: Address, names: Sequence[str], deadline: float) -> list[str]:
         """Wait until the names have exactly the working servers; return those that still differ."""
         names = list(names)
         with self._site.netns.inside(), socket.socket(type=socket.SOCK_DGRAM) as sock:
             sock.settimeout(10)
-            sock.connect(self._program.dns_address)
+            sock.connect(server)
             expected = {s.ipv4 for s in self._site.servers if s is not self._failed_server}
             while names and time.monotonic() < deadline:
                 if self._query(sock, names[-1]) == expected:
@@ -227,9 +278,6 @@ class Trial:
             return set()
         return {s.ipv4 for s in self._site.servers if socket.inet_aton(s.ipv4) in response}
 
-    def _page_ids(self) -> set[str]:
-        return {message["id"] for message in self._site.pager.messages}
-
     def _cpu_times(self) -> list[float]:
         return [cpu_s(pid) for pid in self._program.pids]
 
@@ -237,70 +285,86 @@ class Trial:
         return max(new - old for new, old in zip(self._cpu_times(), old_times, strict=True))
 
 
-def measure(program_name: str, name_count: int, arguments: argparse.Namespace) -> dict[str, str]:
-    with ExitStack() as stack:
-        script = DNSLB_SCRIPT
-        if program_name == "baseline":
-            packages = stack.enter_context(unpacked_wheel(arguments.baseline))
-            script = f"import sys; sys.path.insert(0, {str(packages)!r}); {script}"
-        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="dnslb-hosting-"))
-        installation = reference_installation(
-            Path(directory),
-            name_count=name_count,
-            standby_count=0,
-            member_count=arguments.members,
-            has_ipv6=False,
-            daemon_command=(sys.executable, "-c", script),
-        )
-        site = stack.enter_context(installation)
-        site.config["lb"] = {name: site.usual_addresses(name) for name in site.names}
-        program = PowerDnsOnSite(site) if program_name == "powerdns" else DnslbOnSite(site)
-        stack.callback(program.stop)
-        results = {}
-        for row, text in Trial(site, program, arguments.timeout).run(arguments.rows):
-            load = os.getloadavg()[0]
-            print_progress(f"{program_name}, {name_count} names, {row}: {text}; load {load:.1f}")
-            results[row] = text
-        return results
-
-
-def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+def open_trial(
+    stack: ExitStack, program_name: str, size: Size, options: argparse.Namespace
+) -> Trial:
+    """Set up an installation for one program, which lasts until ``stack`` is closed."""
+    script = DNSLB_SCRIPT
+    if program_name == "baseline":
+        packages = stack.enter_context(unpacked_wheel(options.baseline))
+        script = f"import sys; sys.path.insert(0, {str(packages)!r}); {script}"
+    directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="dnslb-hosting-"))
+    installation = reference_installation(
+        Path(directory),
+        name_count=size.name_count,
+        zone_per_name=size.zone_per_name,
+        standby_count=0,
+        member_count=options.members,
+        has_ipv6=False,
+        daemon_command=(sys.executable, "-c", script),
     )
-    parser.add_argument("--names", type=int, nargs="+", default=[200, 2000])
+    site = stack.enter_context(installation)
+    site.config["lb"] = {name: site.usual_addresses(name) for name in site.names}
+    program = PowerDnsOnSite(site) if program_name == "powerdns" else DnslbOnSite(site)
+    stack.callback(program.stop)
+    return Trial(f"{program_name}, {size}", site, program, options.timeout)
+
+
+def measure(
+    programs: Sequence[str], size: Size, options: argparse.Namespace
+) -> list[dict[str, str]]:
+    """Start the programs at the same time, measure each row in turn, and return their results."""
+    with ExitStack() as stack:
+        starting = trials = [open_trial(stack, program, size, options) for program in programs]
+        for trial in trials:
+            trial.start()
+        while starting:
+            time.sleep(STATUS_POLL_S)
+            starting = [trial for trial in starting if not trial.finish_start()]
+        time.sleep(SETTLE_S)
+        for row in options.rows:
+            for trial in trials:
+                trial.measure(row)
+        return [trial.results for trial in trials]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    count = bounded(int, 1, NAMES_MAX)
+    parser.add_argument("--names", type=count, nargs="+", default=[], help="names in one zone")
+    parser.add_argument("--zones", type=count, nargs="+", default=[], help="zones of one name")
     parser.add_argument("--rows", nargs="*", choices=ROWS, default=ROWS)
     parser.add_argument("--programs", nargs="+", choices=PROGRAMS)
     parser.add_argument("--members", type=int, choices=(1, 3), default=1)
     parser.add_argument("--timeout", type=float, default=300, help="seconds for each failover")
+    parser.add_argument(
+        "--together",
+        action="store_true",
+        help="save time by overlapping the programs' first starts; needs a core for each",
+    )
     add_baseline_option(parser)
-    arguments = parser.parse_args()
-    if arguments.programs is None:
-        arguments.programs = [p for p in PROGRAMS if p != "baseline" or arguments.baseline]
-    if "baseline" in arguments.programs and not arguments.baseline:
-        parser.error("the program 'baseline' needs --baseline")
-    if not all(1 <= count <= NAMES_MAX for count in arguments.names):
-        parser.error(f"--names must be between 1 and {NAMES_MAX}")
-    return arguments
 
 
-def main() -> None:
-    arguments = parse_arguments()
-    # tests/run extracts nginx into the environment.
-    os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Stop the servers too.
-    print(describe_machine())
-    try:
-        if "powerdns" in arguments.programs:
-            print(PowerDns.version())
-        for name_count in arguments.names:
-            columns = [measure(program, name_count, arguments) for program in arguments.programs]
-            table = [[plural(name_count, "name"), *arguments.programs]]
-            table += [[row, *(column[row] for column in columns)] for row in columns[0]]
-            print(f"\n{render_text_table(table)}", flush=True)
-    except (ProgramNotFound, pytest.skip.Exception) as missing:
-        sys.exit(str(missing))
+def run(options: argparse.Namespace) -> Iterator[Table]:
+    programs = options.programs or [p for p in PROGRAMS if p != "baseline" or options.baseline]
+    if "baseline" in programs and not options.baseline:
+        raise UsageError("the program 'baseline' needs --baseline")
+    name_counts, zone_counts = options.names, options.zones
+    if not (name_counts or zone_counts):
+        name_counts, zone_counts = DEFAULT_NAME_COUNTS, [DEFAULT_ZONE_COUNT]
+    # PowerDNS writes nothing, so the number of zones does not matter to it.
+    writers = [program for program in programs if program != "powerdns"]
+    if options.zones and not writers:
+        raise UsageError("--zones needs the program 'dnslb' or 'baseline'")
+    for count in name_counts:
+        yield compare(programs, Size(count, zone_per_name=False), options)
+    if writers:
+        for count in zone_counts:
+            yield compare(writers, Size(count, zone_per_name=True), options)
 
 
-if __name__ == "__main__":
-    main()
+def compare(programs: Sequence[str], size: Size, options: argparse.Namespace) -> Table:
+    notes = (PowerDns.version(),) if "powerdns" in programs else ()
+    groups = [programs] if options.together else [[program] for program in programs]
+    columns = [column for group in groups for column in measure(group, size, options)]
+    rows = [[row, *(column[row] for column in columns)] for row in columns[0]]
+    return Table(str(size), [["", *programs], *rows], notes)
