@@ -25,9 +25,9 @@ SHARED_IP = "192.0.2.1"
 ZONE_COUNT = 130
 
 
-def many_zones_sim(withdrawal_limit: float = 1.0) -> ControllerSim:
+def many_zones_sim(withdrawal_limit: float = 1.0, zone_count: int = ZONE_COUNT) -> ControllerSim:
     """Simulate so many zones that planning takes several steps; all share an address."""
-    zones = tuple(f"z{i}.example" for i in range(ZONE_COUNT))
+    zones = tuple(f"z{i}.example" for i in range(zone_count))
     shared_endpoint = make_endpoint(f"tcp://{SHARED_IP}:80")
     lbs = [
         make_balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared_endpoint)
@@ -37,7 +37,7 @@ def many_zones_sim(withdrawal_limit: float = 1.0) -> ControllerSim:
     sim = ControllerSim(settings(*lbs, agents=("a1",), guard=guard), zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert published_count(sim) == ZONE_COUNT
+    assert published_count(sim) == zone_count
     return sim
 
 
@@ -130,3 +130,41 @@ def test_name_server_responses_do_not_delay_writes() -> None:
             for action in sim.controller.step(event, sim.now):
                 queue.extend(sim._execute(action))
     assert published_count(sim) == 0
+
+
+def names_shown_with_shared_address(sim: ControllerSim) -> int:
+    return sum(SHARED_IP in lb.published for lb in sim.status.loadbalancers.values())
+
+
+@pytest.mark.slow
+def test_written_names_are_evaluated_after_the_other_writes_or_after_five_seconds() -> None:
+    sim = many_zones_sim(zone_count=260)
+    sim.holds_writes = True
+    sim.feed(make_report_event(sim))
+    sim.feed(sim._write(sim.queued_plans.pop()))
+    sim.wait(4)
+    assert names_shown_with_shared_address(sim) == 260
+    sim.wait(3)
+    assert names_shown_with_shared_address(sim) == 259
+    sim.finish_writes()
+    sim.wait(2)
+    assert names_shown_with_shared_address(sim) == 0
+
+
+@pytest.mark.slow
+def test_second_failure_of_a_written_name_does_not_wait_for_other_zones() -> None:
+    zones = tuple(f"z{i}.example" for i in range(260))
+    lbs = [make_balancer(zone, SHARED_IP, "192.0.2.2", "192.0.2.3") for zone in zones]
+    sim = ControllerSim(settings(*lbs, agents=("a1",), guard=GuardSettings(1.0)), zones).start()
+    sim.vote_all("up")
+    sim.wait(5)
+    sim.holds_writes = True
+    sim.vote_all({SHARED_IP: "down"})
+    sim.holds_commits = True
+    sim.vote_all({"192.0.2.2": "down"})
+    first_plan = sim.queued_plans.pop()
+    sim.feed(sim._write(first_plan))
+    sim.finish_commits()
+    sim.wait(1)
+    (plan,) = (plan for plan in sim.queued_plans if plan.zone == first_plan.zone)
+    assert plan.changes[0].after.values == ("192.0.2.3",)
