@@ -65,6 +65,7 @@ def parse_arguments() -> argparse.Namespace:
         action="store_true",
         help="behind nginx: five workers, 0.2 s for a page, and 502 for 8 s after a start",
     )
+    parser.add_argument("--unnamed", action="store_true", help="list addresses, without [servers]")
     parser.add_argument("--zone-per-name", action="store_true", help="instead of one for all")
     parser.add_argument(
         "--bind-options", help="for the primary and secondary; default: as in the manual"
@@ -180,6 +181,7 @@ def main() -> None:
             member_count=arguments.members,
             agent_count=arguments.agents,
             ttl_s=arguments.ttl,
+            has_server_names=not arguments.unnamed,
             has_application=arguments.application,
             zone_per_name=arguments.zone_per_name,
             bind_options=arguments.bind_options,

@@ -21,10 +21,10 @@ class Application:
 
     def __init__(self, netns: NetNamespace) -> None:
         self.port = free_port()
+        self.requests_in_flight = 0
         self.requests_in_flight_max = 0
         """The most requests that had or awaited a worker at once. A caller may reset it."""
         self._netns = netns
-        self._requests_in_flight = 0
         self._lock = threading.Lock()
         self._running = ExitStack()
 
@@ -63,8 +63,8 @@ class Application:
 
     def _count_requests(self, change: int) -> None:
         with self._lock:
-            self._requests_in_flight += change
-            self.requests_in_flight_max = max(self.requests_in_flight_max, self._requests_in_flight)
+            self.requests_in_flight += change
+            self.requests_in_flight_max = max(self.requests_in_flight_max, self.requests_in_flight)
 
 
 class _Listener(socketserver.ThreadingTCPServer):

@@ -8,11 +8,15 @@ from a default.
 from __future__ import annotations
 
 import json
+import os
+import pty
 import re
 import signal
 import subprocess
+import termios
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +27,7 @@ from dnslbctl.client import Client, Failed
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
-from tests.system.daemons import run_dnslbctl
+from tests.system.daemons import Process, run_dnslbctl
 from tests.system.faults.network import Network, require_namespaces
 from tests.system.harness import DAEMON_COMMAND
 from tests.system.ports import HOST, free_port
@@ -35,9 +39,16 @@ from tests.system.reference.name_servers import (
     ZONE,
     NameServers,
 )
-from tests.system.reference.web_server import SERVER_NUMBERS, WebServer, addresses_of_server
+from tests.system.reference.web_server import (
+    SERVER_NUMBERS,
+    SPARE_NUMBERS,
+    WebServer,
+    addresses_of_server,
+)
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.waiting import wait_for
+
+CLIENT_IPV4 = "198.51.100.1"
 
 
 class Receiver:
@@ -68,6 +79,7 @@ class ReferenceInstallation:
     Of the ``name_count`` names, ``standby_count`` have the first server as their primary and the
     second as their standby. The others use all three servers. ``agent_count`` standalone agents
     vote beside the members. ``bind_options`` default to those that the manual recommends.
+    Releases before 0.9.0 reject the configuration with ``has_server_names``.
     """
 
     def __init__(
@@ -81,6 +93,7 @@ class ReferenceInstallation:
         agent_count: int = 0,
         ttl_s: int = 10,
         has_ipv6: bool = True,
+        has_server_names: bool = False,
         has_application: bool = False,
         zone_per_name: bool = False,
         bind_options: str | None = None,
@@ -89,23 +102,20 @@ class ReferenceInstallation:
         self.directory = directory
         self.ttl_s = ttl_s
         self.daemon_command = daemon_command
+        self.has_server_names = has_server_names
         self._has_ipv6 = has_ipv6
+        self._has_application = has_application
+        self._stack = stack
         self.standby_names = [f"app{i + 1}.{ZONE}" for i in range(standby_count)]
         self.shared_names = [f"shop{i + 1}.{ZONE}" for i in range(name_count - standby_count)]
         self.names = self.standby_names + self.shared_names
 
         network = stack.enter_context(closing(Network()))
-        web_addresses = [a for number in SERVER_NUMBERS for a in addresses_of_server(number)]
-        self.netns = network.add_isolated_host(*web_addresses, *NAME_SERVER_ADDRESSES)
+        web_addresses = [a for n in SERVER_NUMBERS + SPARE_NUMBERS for a in addresses_of_server(n)]
+        self.netns = network.add_isolated_host(*web_addresses, *NAME_SERVER_ADDRESSES, CLIENT_IPV4)
         self.ca_file = directory / "ca.pem"
-        certificate = _issue_certificate(self.ca_file)
-        self.servers: list[WebServer] = []
-        for number in SERVER_NUMBERS:
-            server = WebServer(
-                directory, number, self.netns, certificate, has_application=has_application
-            )
-            stack.callback(server.stop)
-            self.servers.append(server)
+        self._certificate = _issue_certificate(self.ca_file)
+        self.servers = [self._start_server(f"web{number}", number) for number in SERVER_NUMBERS]
 
         records_by_zone = {name: self._records(name) for name in self.names}
         if not zone_per_name:
@@ -135,6 +145,18 @@ class ReferenceInstallation:
             self.config |= self._config_for_agents()
         for member in self.members + self.agents:
             stack.callback(self.stop_member, member, signal.SIGKILL)
+
+    def _start_server(self, name: str, number: int) -> WebServer:
+        server = WebServer(
+            self.directory,
+            name,
+            number,
+            self.netns,
+            self._certificate,
+            has_application=self._has_application,
+        )
+        self._stack.callback(server.stop)
+        return server
 
     def usual_addresses(self, name: str) -> list[str]:
         """Return the addresses that a name has while all servers are healthy."""
@@ -180,7 +202,7 @@ class ReferenceInstallation:
             "bind-key-file": str(key_file),
             "ttl": self.ttl_s,
             "notify": {"to": receivers, "failovers": True},
-            "lb": {name: self._lb_table(name) for name in self.names},
+            **self._endpoint_tables(),
         }
 
     def _config_for_agents(self) -> dict[str, Any]:
@@ -192,12 +214,36 @@ class ReferenceInstallation:
             "healthd-key": str(files.key),
         }
 
-    def _lb_table(self, name: str) -> dict[str, Any]:
-        endpoints: list[Any] = self.usual_addresses(name)
-        if name in self.standby_names:
-            standbys = self._addresses_of(self.servers[1])
-            endpoints += [{"address": address, "priority": 1} for address in standbys]
-        return {"endpoints": endpoints, "options-path": "/"}
+    def _endpoint_tables(self) -> dict[str, Any]:
+        """Return the table ``lb``, and ``servers`` if they have names."""
+        primary, standby, _ = self.servers
+        groups: dict[str, dict[str, list[Any]]] = {
+            "shop": {server.name: self._addresses_of(server) for server in self.servers},
+            "app": {
+                primary.name: self._addresses_of(primary),
+                standby.name: [{"address": a, "priority": 1} for a in self._addresses_of(standby)],
+            },
+        }
+        lbs = {}
+        for group, names in (("app", self.standby_names), ("shop", self.shared_names)):
+            for name in names:
+                endpoints = [group] if self.has_server_names else [*chain(*groups[group].values())]
+                lbs[name] = {"endpoints": endpoints, "options-path": "/"}
+        return {"servers": groups, "lb": lbs} if self.has_server_names else {"lb": lbs}
+
+    def renumber(self, server: WebServer) -> WebServer:
+        """Run a server at new addresses too, list only those, and reload. Return the new half."""
+        index = self.servers.index(server)
+        self.servers[index] = self._start_server(server.name, SPARE_NUMBERS[index])
+        self.config |= self._endpoint_tables()
+        self.write_configs()
+        for member in self.members:
+            self.ctl("reload", member=member)
+        return self.servers[index]
+
+    def selectors_of(self, server: WebServer) -> list[str]:
+        """Return the arguments with which the manual drains and clears a whole server."""
+        return [server.name] if self.has_server_names else self._addresses_of(server)[::-1]
 
     def config_file(self, member: MemberHost) -> Path:
         return self.directory / f"{member.name}.toml"
@@ -259,6 +305,26 @@ class ReferenceInstallation:
         result = run_dnslbctl((member or self.members[0]).socket, *arguments)
         assert result.returncode == 0, result
         return result.stdout
+
+    def ctl_on_terminal(self, *arguments: str, member: MemberHost) -> str:
+        """Run dnslbctl on a terminal, and return its output. It must succeed."""
+        reader, writer = pty.openpty()
+        termios.tcsetwinsize(writer, (45, 160))
+        with open(writer, "wb") as terminal:
+            arguments = ("--socket", str(member.socket), *arguments)
+            process = Process(
+                *arguments,
+                program="dnslbctl",
+                stderr=terminal,
+                environ=os.environ | {"NO_COLOR": "1"},
+            )
+        output = b""
+        # A terminal reports its end as an error.
+        with open(reader, "rb", buffering=0) as screen, suppress(OSError):
+            while chunk := screen.read(4096):
+                output += chunk
+        assert process.wait(WAIT_TIMEOUT_S) == 0, output
+        return output.decode()
 
     def status(self, member: MemberHost) -> dict[str, Any] | None:
         """Return a member's status, or None if it does not respond."""

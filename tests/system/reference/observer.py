@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from tests.system.reference.clients import Clients, Failure
+from tests.system.reference.clients import NO_ADDRESS, Clients, Failure
 from tests.system.reference.installation import Receiver, ReferenceInstallation
 
 # These are the manual's figures.
@@ -40,11 +40,20 @@ class Observer:
         self._last_round_at = 0.0
         self._repaired_at = 0.0
         self._overdue_rounds = 0
+        self._accepted_failures: set[Failure] = set()
 
     def accept_warning(self, deadline_s: float = WARNING_DEADLINE_S) -> None:
         """Apply one of the guarantee's exceptions, for which the manual promises only a warning."""
         self._receiver = self._site.everything
         self._deadline_s = deadline_s
+
+    def accept_cached_absence(self, names: Iterable[str]) -> None:
+        """Apply the exception for A records that an operator deleted, and has restored.
+
+        Resolvers remember their absence for the negative TTL, and no alert covers that time
+        (docs/failover-time.md, "Deleted records").
+        """
+        self._accepted_failures = {Failure("IPv4-only", name, NO_ADDRESS) for name in names}
 
     def wait_until_clients_work(self) -> None:
         """Wait until no request has failed for longer than the resolver may cache a response."""
@@ -65,7 +74,7 @@ class Observer:
         clients = Clients(self._site)
         while not should_stop.wait(1):
             now = time.monotonic()
-            failures = clients.request_all_names()
+            failures = [f for f in clients.request_all_names() if f not in self._accepted_failures]
             keys = [(failure.client, failure.name) for failure in failures]
             self._failing_since = {key: self._failing_since.get(key, now) for key in keys}
             if failures:

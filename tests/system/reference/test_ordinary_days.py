@@ -8,12 +8,16 @@ flapping.
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 from contextlib import suppress
+from itertools import permutations
 
 import pytest
 
+from tests.system.reference.clients import Clients
+from tests.system.reference.firewall import banned_ipv4_checks
 from tests.system.reference.installation import reference_installation
 from tests.system.reference.observer import VERIFY_TIMEOUT_S, WARNING_DEADLINE_S, observing
 from tests.system.reference.views import running_views
@@ -56,19 +60,110 @@ def crash_and_restart_of_dnslb(site, observer, views):
     assert site.pager.messages == []
 
 
+def drain(site, server, reason, duration="30m"):
+    """Drain as the manual does, at the last member, and return when the server may stop."""
+    options = "--reason", reason, "--keep-others", "--for", duration, "--wait"
+    output = site.ctl("drain", *site.selectors_of(server), *options, member=site.members[-1])
+    if site.has_server_names:
+        assert "safe to stop" in output
+
+
+def clear(site, server, reason):
+    options = "--reason", reason, "--keep-others", "--wait", "--timeout", "60"
+    return site.ctl("clear", *site.selectors_of(server), *options)
+
+
+def assert_nobody_noticed(site, observer):
+    assert observer.failures == []
+    assert site.everything.messages == []
+
+
 def rolling_deploy(site, observer, views):
     for server in site.servers:
-        site.ctl("drain", server.ipv6, "--reason", "deployment", "--wait")
-        site.ctl("drain", server.ipv4, "--reason", "deployment", "--wait")
-        server.stop()
+        drain(site, server, "deployment")
+        server.shut_down()
         time.sleep(3)
         server.start()
-        for address in server.addresses:
-            site.ctl("clear", address, "--wait", "--timeout", "60")
+        clear(site, server, "deployment")
         views.assert_agreement()
     assert_recovery(site, observer, views)
+    assert_nobody_noticed(site, observer)
+
+
+def overlapping_jobs(site, observer, views):
+    reasons = "patching", "deployment"
+    # Either job may finish first, while the other has yet to stop the server.
+    for server, (finished, running) in zip(site.servers[:2], permutations(reasons), strict=True):
+        for reason in reasons:
+            drain(site, server, reason)
+        assert running in clear(site, server, finished)
+        observer.wait_until_clients_work()
+        assert not any(is_published(site, address) for address in server.addresses)
+        server.shut_down()
+        time.sleep(3)
+        server.start()
+        clear(site, server, running)
+        assert_recovery(site, observer, views)
+    assert_nobody_noticed(site, observer)
+
+
+def renumbering(site, observer, views):
+    primary, _, third = site.servers
+    drain(site, primary, "renumbering")
+    primary.shut_down()
+    site.renumber(primary)
+    clear(site, primary, "renumbering")
+    assert_recovery(site, observer, views)
+
+    # This server has both sets of addresses for a while, so it needs no drain.
+    site.renumber(third)
+    site.wait(lambda: not is_listed_as_in_use(site, third))
+    third.shut_down()
+    assert_recovery(site, observer, views)
+    assert_nobody_noticed(site, observer)
+
+
+def is_listed_as_in_use(site, server):
+    output = site.ctl_on_terminal("servers", member=site.members[-1])
+    return not set(server.addresses).isdisjoint(re.findall(r"[\w.:]+\w", output))
+
+
+def server_stays_down_after_maintenance(site, observer, views):
+    server = site.servers[2]
+    drain(site, server, "patching", duration="40s")
+    server.shut_down()
+    site.wait(lambda: "patching" not in site.ctl("overrides"))
+    site.wait(lambda: site.everything.messages)
+    views.assert_agreement(server)
+    server.start()
+    assert_recovery(site, observer, views)
+    site.wait(lambda: len(site.everything.messages) > 1)
+    failure, recovery = (message["text"] for message in site.everything.messages)
+    label = server.name if site.has_server_names else server.ipv4
+    assert re.search(f"{label}.* down after .* drain", failure)
+    assert re.search(f"{label}.* back in {len(site.shared_names)} names", recovery)
     assert observer.failures == []
     assert site.pager.messages == []
+
+
+def short_outage(site, observer, views):
+    for server in site.servers:
+        server.fail_requests(100)
+    time.sleep(12)
+    for server in site.servers:
+        server.fail_requests(0)
+    assert_recovery(site, observer, views)
+    assert observer.failures
+
+
+def servers_ban_the_ipv4_checks(site, observer, views):
+    with banned_ipv4_checks(site):
+        addresses = [server.ipv4 for server in site.servers]
+        views.assert_agreement(*addresses, severity="critical", kind="family-down")
+    assert_recovery(site, observer, views)
+    assert observer.failures == []
+    assert len({message["id"] for message in site.pager.messages}) == 1
+    assert not any("no A record" in message["text"] for message in site.pager.messages)
 
 
 def bad_deploy(site, observer, views):
@@ -107,6 +202,10 @@ def servers_lose_ipv4(site, observer, views):
     standby.restart_nginx(has_ipv4=False)
     observer.wait_until_judged()
     views.assert_agreement(primary.ipv4, standby.ipv4, severity="critical", kind="family-down")
+    observer.begin_repair()
+    primary.restart_nginx()
+    standby.restart_nginx()
+    assert_recovery(site, observer, views)
 
 
 def every_ipv4_address_of_a_name_is_drained(site, observer, views):
@@ -116,6 +215,16 @@ def every_ipv4_address_of_a_name_is_drained(site, observer, views):
     observer.wait_until_judged()
     views.assert_agreement(severity="warning", kind="family-down")
     assert {failure.client for failure in observer.failures} == {"IPv4-only"}
+    (warning,) = site.everything.open_incidents
+    assert "negative TTL" in warning["text"]
+
+    observer.accept_cached_absence(site.standby_names)
+    assert "negative TTL" in site.ctl("clear", *(server.ipv4 for server in site.servers[:2]))
+    assert_recovery(site, observer, views)
+    clients = Clients(site)
+    assert {failure.name for failure in clients.request_all_names()} == set(site.standby_names)
+    site.dns.restart_resolver()
+    assert clients.request_all_names() == []
 
 
 def crash_during_a_pause(site, observer, views):
@@ -157,6 +266,11 @@ def server_keeps_crashing(site, observer, views):
 DAYS = (
     crash_and_restart_of_dnslb,
     rolling_deploy,
+    overlapping_jobs,
+    renumbering,
+    server_stays_down_after_maintenance,
+    short_outage,
+    servers_ban_the_ipv4_checks,
     bad_deploy,
     primary_is_drained_by_its_ipv4_address,
     servers_lose_ipv4,
@@ -165,6 +279,11 @@ DAYS = (
     crash_after_the_zone_has_moved,
     server_keeps_crashing,
 )
+SETUPS = {
+    "single": {"has_server_names": True},
+    "cluster": {"has_server_names": True, "member_count": 3},
+    "unnamed": {"has_server_names": False},
+}
 
 
 @pytest.fixture(autouse=True)
@@ -179,10 +298,10 @@ def _high_priority():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("member_count", [1, 3])
+@pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.parametrize("day", DAYS)
-def test_failing_clients_are_reported_and_all_views_agree(tmp_path, day, member_count):
-    with reference_installation(tmp_path, member_count=member_count, ttl_s=5) as site:
+def test_failing_clients_are_reported_and_all_views_agree(tmp_path, day, setup):
+    with reference_installation(tmp_path, ttl_s=5, has_application=True, **SETUPS[setup]) as site:
         site.config["json-logging"] = True
         site.start()
         site.wait_until_healthy()

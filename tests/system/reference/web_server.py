@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
 from tests.doubles.nginx import running_nginx
+from tests.patience import poll_attempts
 from tests.system.faults.network import NetNamespace
 from tests.system.ports import HOST
-from tests.system.reference.application import STARTUP_S, Application
+from tests.system.reference.application import PAGE_S, STARTUP_S, Application
 
 SERVER_NUMBERS = (1, 2, 3)
+SPARE_NUMBERS = (11, 12, 13)
+"""For renumbered servers."""
 _PERCENTILES = range(10, 101, 10)
 
 
@@ -28,16 +32,17 @@ class WebServer:
     def __init__(
         self,
         parent: Path,
+        name: str,
         number: int,
         netns: NetNamespace,
         certificate: Path,
         *,
         has_application: bool,
     ) -> None:
-        self.name = f"web{number}"
+        self.name = name
         self.addresses = addresses_of_server(number)
         self.ipv4, self.ipv6 = self.addresses
-        self.directory = parent / self.name
+        self.directory = parent / f"web{number}"
         self.application = Application(netns) if has_application else None
         self._netns = netns
         self._certificate = certificate
@@ -83,6 +88,17 @@ class WebServer:
         self._nginx.close()
         if self.application:
             self.application.stop()
+
+    def shut_down(self) -> None:
+        """Stop as planned: new requests fail at once, but those in progress may finish."""
+        self.fail_requests(100)
+        for has_time_left in poll_attempts():
+            if not self.application or self.application.requests_in_flight == 0:
+                break
+            assert has_time_left, f"the application of {self.name} is stuck"
+        time.sleep(PAGE_S)  # nginx still has to pass on the last response.
+        self.stop()
+        self.fail_requests(0)
 
     def fail_requests(self, percent: int) -> None:
         """Respond to this share of the requests with 502, and keep the connections open."""
