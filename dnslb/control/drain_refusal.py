@@ -1,4 +1,4 @@
-"""Decides whether a forecast is certain enough for dnslbctl to refuse several drains. No I/O."""
+"""Decides whether a forecast is certain enough to refuse several drains in advance. No I/O."""
 
 from __future__ import annotations
 

@@ -42,6 +42,8 @@ class CommandContext:
     reservations: Mapping[str, Reservation]
     """The undeclared names that still belong to a namespace."""
     source_gaps: SourceGaps
+    withdrawn: Mapping[RRsetKey, Iterable[tuple[str, float]]]
+    """`OwnedRRset.withdrawn` for each RRset that has it."""
 
     def resolve_names(self, typed_name: str, names: Iterable[str]) -> list[str]:
         """Return those of ``names`` that the operator's input ``typed_name`` refers to.

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from dnslb.api.server_names import server_labels
 from dnslb.api.text import join_limited, plural
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.status.explanations import describe_override
-from dnslb.model.grouping import group_pairs
+from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import Command, OperatorState, Override
+from dnslb.model.state.decision_settings import Settings
 
 _SHOWN_MAX = 3
 
@@ -33,16 +35,15 @@ def is_already_out(
     return any(not (is_selected and o.kind == "drain" and o.has_last_resort) for o in kept)
 
 
-def describe_kept(kept: Iterable[Override]) -> str:
+def describe_kept(kept: Iterable[Override], settings: Settings) -> str:
     """Return the part of a reply that names the kept overrides; "" if there are none."""
-    names_by_override = group_pairs(
-        ((override.target, describe_override(override)), override.lb or "names that get it later")
-        for override in kept
-    )
-    clauses = [
-        f"{address.removesuffix('.')} in {join_limited(sorted(set(names)))} stays {description}"
-        for (address, description), names in names_by_override.items()
-    ]
+    servers = settings.server_by_address
+    groups = group_by(kept, lambda o: (servers.get(o.target, o.target), describe_override(o)))
+    clauses = []
+    for (_, description), overrides in groups.items():
+        (label,) = server_labels((override.target for override in overrides), servers)
+        names = sorted({override.lb or "names that get it later" for override in overrides})
+        clauses.append(f"{label} in {join_limited(names, _SHOWN_MAX)} stays {description}")
     if len(clauses) > _SHOWN_MAX:
         clauses[_SHOWN_MAX:] = [f"and {plural(len(clauses) - _SHOWN_MAX, 'more override')}"]
     return "; ".join(clauses)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.views.removed_addresses import RemovedRecord
 from dnslb.model.views.status import EndpointView, Status
 
 
 class DrainProgress(NamedTuple):
-    """The facts that decide whether clients may still get a drained address."""
+    """The facts that decide whether clients may still get a drained or removed address."""
 
     blocker: str = ""
     """Why clients get the address, or may get it again at any time; "" if they do not."""
@@ -18,11 +20,18 @@ class DrainProgress(NamedTuple):
     """For how much longer resolvers may return the address; None if that is not known."""
     doubt: str = ""
     """What dnslb cannot verify, however long it waits; "" if nothing."""
+    removed: tuple[RemovedRecord, ...] = ()
+    """The address's records, if no name lists it any more."""
 
 
-def is_drained(view: EndpointView) -> bool:
+def is_drained(view: EndpointView, operator: OperatorState) -> bool:
     """Return whether an operator or a cordon drains the endpoint, alone or with its site."""
-    return view.override is not None and view.override.kind == "drain"
+    override = view.override
+    if override is None or override.kind == "force-up":
+        return False
+    # A drain with --keep-others may lie beneath a force-down.
+    stack = operator.stacks.get((override.lb, override.target), ())
+    return any(entry.kind == "drain" for entry in (override, *stack))
 
 
 def has_first_results(status: Status, selector: str) -> bool:

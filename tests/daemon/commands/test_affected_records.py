@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.daemon.commands import propagation_wait as waiting
 from dnslb.daemon.commands.affected_records import with_wait_names
+from dnslb.daemon.commands.outcome import describe_result, published_addresses
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     PublicationChecked,
@@ -19,6 +20,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import ConfirmedRRset, VerificationReport
 from dnslb.model.operator_commands import Command
+from dnslb.model.views.removed_addresses import removed_addresses
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 pytestmark = pytest.mark.slow
@@ -343,3 +345,48 @@ def test_deleted_name_is_forgotten_after_its_ttl() -> None:
     waiter.drain()
     assert waiter.blocker_or_remaining_s() == 300
     assert not any(rrset.released for rrset in waiter.sim.state.checkpoint.owned.values())
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_removed_address_can_be_drained_while_it_is_cached(should_restart: bool) -> None:
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
+    waiter.reload(ONE_ADDRESS_LB)
+    if should_restart:
+        waiter.restart()
+    assert removed_addresses(waiter.sim.status) == {IP_2: [(WWW, IP_2, False)]}
+    assert waiter.drain().ok
+    assert waiter.blocker_or_remaining_s() == 299
+    waiter.reload(TWO_ADDRESS_LB)
+    waiter.run(60)
+    assert waiter.sim.dns(WWW) == (IP_1,)
+
+
+def test_removed_address_is_forgotten_after_its_caches_have_expired() -> None:
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
+    waiter.reload(ONE_ADDRESS_LB)
+    waiter.run(1000)
+    assert not waiter.drain().ok
+    assert not removed_addresses(waiter.sim.status)
+
+
+def test_fallback_is_not_a_removed_address() -> None:
+    waiter = DrainWaiter(make_balancer(WWW, IP_1, when_all_down="fallback", fallback=(IP_2,)))
+    waiter.sim.vote_all("down")
+    waiter.sim.wait(60)
+    assert waiter.sim.dns(WWW) == (IP_2,)
+    assert not removed_addresses(waiter.sim.status)
+
+
+def test_drain_and_clear_by_name_report_all_names_in_one_line() -> None:
+    urls = (IP_1, IP_2, "tcp://[2001:db8::1]:80", "tcp://[2001:db8::2]:80")
+    servers = ((IP_1, "web1"), ("2001:db8::1", "web1"))
+    lbs = (make_balancer(f"n{number}.example.org", *urls) for number in range(8))
+    sim = DrainWaiter(*(replace(lb, server_names=servers) for lb in lbs)).sim
+    commands = (Command("drain", ("web1",), "kim"), Command("clear", ("web1",), "kim"))
+    for command, effect in zip(commands, ("was withdrawn from", "is now in"), strict=True):
+        before = published_addresses(sim.status)
+        reply = sim.command(command.kind, "web1")
+        sim.wait(10)
+        assert f"web1 ({IP_1}, 2001:db8::1) in 8 names" in reply.sentence
+        (line,) = describe_result(before, sim.status, command, reply)
+        assert line.startswith(f"web1 {effect} DNS for n0.example.org")

@@ -27,7 +27,7 @@ from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.steering import Pool, SteeredName, SteeredView
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ReleasedRRset, Status
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
@@ -57,6 +57,7 @@ from tests.verify.harness import (
 WWW = "www.example.org"
 DRAINED_IP = "192.0.2.1"
 OTHER_IP = "192.0.2.2"
+FORMER_IP = "192.0.2.9"
 DRAIN = Override(WWW, f"tcp://{DRAINED_IP}:80", "drain", "new disk", "kim", 0.0, match="check")
 
 
@@ -130,8 +131,8 @@ class WaitRig:
         reply = RespondToCommand(event.ticket, True, "drained", (WWW,), (DRAINED_IP,))
         self._operations.deliver_reply(reply)
 
-    async def wait(self, timeout_s: float = 1000.0) -> CommandReply:
-        command = Command("drain", (DRAINED_IP,), "kim", "new disk", wait=True)
+    async def wait(self, timeout_s: float = 1000.0, subject: str = DRAINED_IP) -> CommandReply:
+        command = Command("drain", (subject,), "kim", "new disk", wait=True)
         return await self._operations.perform(command, timeout_s)
 
     @asynccontextmanager
@@ -141,8 +142,28 @@ class WaitRig:
             yield
             nursery.cancel_scope.cancel()
 
-    async def stop_advice(self) -> str:
-        return (await fetch_stop_advice(self._operations))[DRAINED_IP]["sentence"]
+    async def stop_advice(self, address: str = DRAINED_IP) -> str:
+        return (await fetch_stop_advice(self._operations, with_removed=True))[address]["sentence"]
+
+    def renumber(self, *, is_published: bool = False) -> None:
+        """Name the drained server web1, and remove another address that had a TTL of 300 s."""
+        drained, other = self.status.loadbalancers[WWW].endpoints
+        lb = make_lb_view(
+            WWW,
+            drained._replace(server_name="web1"),
+            other,
+            listed_addresses=(DRAINED_IP, OTHER_IP),
+            owned_ttl=60,
+        )
+        if is_published:
+            lb = replace(lb, published=(FORMER_IP, OTHER_IP))
+        removal = replace(self.status.changes[0], before=(FORMER_IP, OTHER_IP), ttl_before=300)
+        self.update_status(
+            loadbalancers={WWW: lb},
+            changes=(*self.status.changes, removal),
+            withdrawn_by_rrset={key(): ((FORMER_IP, self.clock.now().wall + 900),)},
+            server_by_address={DRAINED_IP: "web1"},
+        )
 
     @property
     def status(self) -> Status:
@@ -481,3 +502,80 @@ async def test_no_countdown_if_the_drain_expires_before_the_ttl_ends(
     async with rig.tracking_drains():
         await trio.sleep(10)
         assert await rig.stop_advice() == "do not stop: the drain expires too soon; extend it"
+
+
+async def test_named_server_waits_for_an_address_that_it_may_have_had(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    rig.renumber()
+    async with rig.tracking_drains():
+        await trio.sleep(250.5)
+        assert await rig.stop_advice() == "safe to stop in 51s"
+        assert await rig.stop_advice(FORMER_IP) == f"clients may get {FORMER_IP} for another 51s"
+        assert (await rig.wait(subject="web1")).sentences[-1] == "web1: safe to stop"
+        assert is_just_after(300)
+        assert await rig.stop_advice(FORMER_IP) == f"clients no longer get {FORMER_IP}"
+
+
+@pytest.mark.parametrize(
+    ("subject", "expected_s"), [("site:fra", 300), ("web1.example.net", 300), (DRAINED_IP, 60)]
+)
+async def test_only_a_drain_by_name_waits_for_removed_addresses(
+    autojump_clock: MockClock, subject: str, expected_s: int
+) -> None:
+    rig = WaitRig()
+    rig.renumber()
+    async with rig.tracking_drains():
+        reply = await rig.wait(subject=subject)
+    assert reply.ok
+    assert is_just_after(expected_s)
+    assert reply.sentences[-1].endswith("safe to stop") == (expected_s == 300)
+
+
+async def test_named_server_is_not_safe_while_a_removed_address_is_in_dns(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    rig.renumber(is_published=True)
+    assert not (await rig.wait(subject="web1")).ok
+    assert (await rig.stop_advice()).startswith(f"do not stop: {FORMER_IP} may be its former")
+    assert await rig.stop_advice(FORMER_IP) == f"do not stop: still in DNS for {WWW}"
+
+
+@pytest.mark.parametrize("subject", [DRAINED_IP, "web1", "web1.example.net", "site:fra"])
+async def test_released_name_fails_the_wait_however_the_server_is_named(
+    autojump_clock: MockClock, subject: str
+) -> None:
+    rig = WaitRig()
+    rig.update_status(
+        released_rrsets={key("old"): ReleasedRRset(ZONE, 60, frozenset([DRAINED_IP]))}
+    )
+    reply = await rig.wait(subject=subject)
+    assert not reply.ok
+    assert f"still in DNS for old.{ZONE}" in reply.sentences[-1]
+
+
+async def test_wait_succeeds_with_a_hint_about_the_other_family(autojump_clock: MockClock) -> None:
+    rig = WaitRig()
+    endpoints = (*rig.status.loadbalancers[WWW].endpoints, ep("tcp://[2001:db8::1]:80"))
+    rig.update_status(loadbalancers={WWW: make_lb_view(WWW, *endpoints)})
+    reply = await rig.wait()
+    assert reply.ok
+    assert reply.sentences[-2].startswith(f"no name server returns the address for {WWW} ")
+    assert reply.sentences[-1].endswith("drain the server's other addresses too")
+    assert reply.sentences[-1] == await rig.stop_advice()
+
+
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+async def test_hidden_drain_outlasts_a_short_override(autojump_clock: MockClock, kind: Any) -> None:
+    rig = WaitRig()
+    short = replace(DRAIN, kind=kind, reason="patching", expires_wall=rig.clock.now().wall + 30)
+    drained, other = rig.status.loadbalancers[WWW].endpoints
+    rig.update_status(
+        loadbalancers={WWW: make_lb_view(WWW, drained._replace(override=short), other)},
+        operator=OperatorState({short.key: short}, hidden_overrides=(DRAIN,)),
+    )
+    async with rig.tracking_drains():
+        await trio.sleep(10.5)
+        assert await rig.stop_advice() == "safe to stop in 51s"
