@@ -8,6 +8,11 @@ from itertools import islice
 from dnslb.api import messages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title
+from dnslb.api.server_names import (
+    group_by_server,
+    server_labels,
+    server_list,
+)
 from dnslb.api.text import join_limited, plural
 from dnslb.model.views.ipv4_loss import describe_ipv4_effect
 from dnslb.model.views.status import LoadBalancerView, Status
@@ -78,8 +83,11 @@ def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns
     if not failures:
         return ""
     name, addresses = failures[0]
-    noun = "address" if len(addresses) == 1 else "addresses"
-    text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
+    labels = server_labels(addresses, status.server_by_address)
+    noun = "server" if len(labels) == 1 else "servers"
+    if status.server_by_address.keys().isdisjoint(addresses):
+        noun = "address" if len(labels) == 1 else "addresses"
+    text = f"some clients of {name} get the failed {noun} {join_limited(labels, _SHOWN_MAX)}"
     if lbs[name].failing_since.keys().isdisjoint(addresses) and not failed_in_dns["names"]:
         text += " (last seen down)"
     omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
@@ -119,8 +127,9 @@ def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[
                 and endpoint.verdict.state == "unknown"
                 and endpoint.verdict.downs
             ):
+                (label,) = server_labels([endpoint.endpoint.address], lb.server_by_address)
                 yield (
-                    f"{endpoint.endpoint.address.removesuffix('.')} is in DNS for {lb.name} and "
+                    f"{label} is in DNS for {lb.name} and "
                     "fails a check, but its health counts as unknown"
                 )
 
@@ -165,7 +174,7 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
     if not any(DOWN in agent.votes for agent in agents):
         return f"{prefix} that no check is failing"
     failures = (
-        f"{endpoint.endpoint.address.removesuffix('.')} "
+        f"{server_list([endpoint.endpoint.address], lb.server_by_address)} "
         f"({'in' if endpoint.published else 'may be in' if lb.published is None else 'not in'} "
         f"DNS for {lb.name})"
         for lb in unknown_lbs
@@ -184,4 +193,12 @@ def flapping_message(status: Status) -> messages.Flapping | None:
         return None
     _, name, address = max(flaps)
     servers = {server for _, _, server in flaps}
-    return {"addresses": len(flaps), "servers": len(servers), "name": name, "address": address}
+    message: messages.Flapping = {
+        "addresses": len(flaps),
+        "servers": len(servers),
+        "name": name,
+        "address": address,
+    }
+    if status.server_by_address:
+        message["machines"] = len(group_by_server(servers, status.server_by_address))
+    return message

@@ -6,11 +6,15 @@ The controller makes the forecast with the rules that it applies to the real com
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed
+from dnslb.api.server_names import (
+    NO_SERVER_NAMES,
+    server_labels,
+)
 from dnslb.api.text import is_or_are, join_limited, plural
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
@@ -53,14 +57,19 @@ def reject_malformed(
             raise Malformed(f"{command.kind}: expected the id of a held change, a name or a site")
 
 
-def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> messages.Preview:
+def build_preview(
+    commands: Sequence[Command],
+    forecast: CommandForecast,
+    server_by_address: Mapping[str, str] = NO_SERVER_NAMES,
+) -> messages.Preview:
     """Return the preview of a list of commands that are all of one kind."""
     if not forecast.is_leader and commands[0].kind not in _OVERRIDE_COMMANDS:
         effect: messages.Effect = {"text": f"no preview: {_NO_LEASE_TEXT}", "warns": True}
         return {"effects": [effect], "forbids": None, "confirm": True, "left_out": [], "insist": []}
-    preview = _PreviewBuilder(commands, forecast).build()
+    preview = _PreviewBuilder(commands, forecast, server_by_address).build()
     if len(forecast.names) > ITEMS_SHOWN_MAX and not any(command.lb for command in commands):
-        summary = _PreviewBuilder(commands, forecast, is_summary=True).build()["effects"]
+        builder = _PreviewBuilder(commands, forecast, server_by_address, is_summary=True)
+        summary = builder.build()["effects"]
         if summary != preview["effects"]:
             preview["summary"] = summary
     return preview
@@ -68,11 +77,17 @@ def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> mes
 
 class _PreviewBuilder:
     def __init__(
-        self, commands: Sequence[Command], forecast: CommandForecast, *, is_summary: bool = False
+        self,
+        commands: Sequence[Command],
+        forecast: CommandForecast,
+        server_by_address: Mapping[str, str],
+        *,
+        is_summary: bool = False,
     ) -> None:
         self._is_summary = is_summary
         self._commands = commands
         self._forecast = forecast
+        self._server_by_address = server_by_address
         self._kind = commands[0].kind
         self._addresses = {a for outcome in forecast.commands for a in outcome.addresses}
         self._effects: list[messages.Effect] = []
@@ -100,6 +115,12 @@ class _PreviewBuilder:
             "left_out": left_out,
             "insist": [index for index, outcome in enumerate(outcomes) if outcome.risk],
         }
+
+    def _subject(self, addresses: Collection[str]) -> str:
+        """Return the servers of the addresses with "is" or "are"."""
+        names = self._server_by_address
+        labels = server_labels(sorted(addresses), names, with_addresses="if-partial")
+        return f"{_join(labels)} {is_or_are(labels)}"
 
     def _add(self, text: str, name: str = "", *, is_warning: bool = False) -> None:
         effect: messages.Effect = {"text": text}
@@ -157,7 +178,7 @@ class _PreviewBuilder:
             addresses = {address for outcome in outcomes for address in outcome.returning_drained}
             names = _join([outcome.name for outcome in outcomes])
             self._warn_and_confirm(
-                f"{_subject(addresses)} drained, but added to DNS for {names} as a last resort"
+                f"{self._subject(addresses)} drained, but added to DNS for {names} as a last resort"
             )
 
     def _warn_about_deleted_records(self) -> None:
@@ -178,7 +199,7 @@ class _PreviewBuilder:
         )
         for (state, cause), pairs in pairs_by_override.items():
             for addresses, lbs in _group_by_same_addresses(pairs).items():
-                self._warn(f"{_subject(addresses)} still {state} in {_join(lbs)}{cause}")
+                self._warn(f"{self._subject(addresses)} still {state} in {_join(lbs)}{cause}")
         scope = " in the previewed names" if self._forecast.skipped_name_count else ""
         if not pairs_by_override:
             self._add(f"{all_released_text}{scope}")
@@ -228,10 +249,10 @@ class _PreviewBuilder:
             cache_note = f"clients may use the cached address for {outcome.ttl} s (TTL)"
             if outcome.ttl is None:
                 cache_note = "the name is proxied, so clients do not wait for a TTL"
-            text = f"{_subject(outcome.withdrawn)} withdrawn from DNS{timing}"
+            text = f"{self._subject(outcome.withdrawn)} withdrawn from DNS{timing}"
             self._add(text if is_brief else f"{text}; {cache_note}")
         if outcome.added:
-            self._add(f"{_subject(outcome.added)} added to DNS{timing}")
+            self._add(f"{self._subject(outcome.added)} added to DNS{timing}")
         if outcome.delay:
             self._warn(f"the write is delayed: {outcome.delay}")
         has_changes = bool(outcome.withdrawn or outcome.added)
@@ -245,14 +266,14 @@ class _PreviewBuilder:
         if outcome.is_failover:
             yield "a standby priority takes over", False
         if self._kind in _REMOVING_COMMANDS and (kept := outcome.selected & outcome.desired):
-            yield f"{_subject(kept)} kept in DNS: {outcome.explanation}", True
+            yield f"{self._subject(kept)} kept in DNS: {outcome.explanation}", True
         elif outcome.healthy_before and not outcome.healthy_after:
             yield "no healthy endpoint remains", True
         if self._kind == "force-up":
             failing = ((s, a) for a, s in outcome.failing.items() if a in outcome.selected)
             for state, addresses in sorted(group_pairs(failing).items()):
                 health = "down" if state == "down" else "not known to be healthy"
-                yield f"{_subject(addresses)} {health}, but will get clients", True
+                yield f"{self._subject(addresses)} {health}, but will get clients", True
 
     # ---------------------------------------------------------------------- whole sites and servers
 
@@ -295,11 +316,21 @@ class _PreviewBuilder:
         for delay, lbs in group_pairs((o.delay, o.name) for o in names if o.delay).items():
             self._warn(f"the write is delayed for {_join(lbs)}: {delay}")
 
+    def _add_moves(self, moves: Sequence[Collection[str]], action: str, scope: str) -> None:
+        """Add which servers leave or enter how many names; ``moves`` has each name's addresses."""
+        if moves:
+            subject = self._subject({address for addresses in moves for address in addresses})
+            self._add(f"{subject} {action} {_format_count(len(moves), 'name')}{scope}")
+
     def _add_totals(self) -> None:
         changed = [o for o in self._forecast.names if o.withdrawn or o.added]
         scope = " among those previewed" if self._forecast.skipped_name_count else ""
         if not changed:
             self._add("no DNS change in the previewed names" if scope else "no DNS change")
+            return
+        if self._server_by_address:
+            self._add_moves([o.withdrawn for o in changed if o.withdrawn], "withdrawn from", scope)
+            self._add_moves([o.added for o in changed if o.added], "added to", scope)
             return
         withdrawn_count = sum(len(outcome.withdrawn) for outcome in changed)
         added_count = sum(len(outcome.added) for outcome in changed)
@@ -363,8 +394,3 @@ def _why_site_stays(outcome: NameOutcome) -> str:
 
 def _join(items: Collection[str]) -> str:
     return join_limited(sorted(items), most=ITEMS_SHOWN_MAX)
-
-
-def _subject(addresses: Collection[str]) -> str:
-    """Return the addresses with "is" or "are"."""
-    return f"{_join(addresses)} {is_or_are(addresses)}"

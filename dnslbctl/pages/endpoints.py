@@ -7,6 +7,9 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
+from dnslb.api.server_names import (
+    server_labels,
+)
 from dnslb.api.text import endpoint_name
 from dnslbctl.state.folding import Fold, fold_names
 from dnslbctl.text import sparkline
@@ -62,7 +65,7 @@ def endpoints_page(
         return ["no endpoints are configured"]
     minutes = _minutes(endpoints, terminal)
     tiers = _active_priorities(all_endpoints or endpoints)
-    name_of = namer(all_endpoints or endpoints)
+    name_of = namer(all_endpoints or endpoints, with_servers=terminal.width is not None)
     pending_changes = (change for change in changes if change["state"] in ("pending", "applying"))
     pending_keys = {(change["name"], ip) for change in pending_changes for ip in change["after"]}
     history_header = (f"DOWN ({minutes}m)",) if minutes else ()
@@ -216,13 +219,18 @@ def check_url(endpoint: messages.Endpoint) -> str:
     return endpoint.get("asks") or (f"{service}{url.removeprefix('tcp')}" if service else url)
 
 
-def namer(endpoints: Iterable[messages.Endpoint]) -> Callable[[messages.Endpoint], str]:
+def namer(
+    endpoints: Iterable[messages.Endpoint], *, with_servers: bool = True
+) -> Callable[[messages.Endpoint], str]:
     """Return a function that names each of these endpoints, with its check if that is needed."""
     shared_keys = shared_addresses(endpoints)
 
     def label_endpoint(endpoint: messages.Endpoint) -> str:
         check = check_url(endpoint) if (endpoint["lb"], endpoint["address"]) in shared_keys else ""
-        return endpoint_name(endpoint["address"], check, endpoint.get("site"))
+        label = endpoint["address"]
+        if with_servers and "server_name" in endpoint:
+            (label,) = server_labels([label], {label: endpoint["server_name"]})
+        return endpoint_name(label, check, endpoint.get("site"))
 
     return label_endpoint
 

@@ -83,7 +83,7 @@ def _check_drains(
         if not (conflicts := addresses & new_addresses):
             continue
         address = min(conflicts)
-        remedy = f"run dnslbctl drain {address} --wait"
+        remedy = f"run dnslbctl drain {override.get('server_name', address)} --wait"
         if address not in _undrained_addresses(pool):
             remedy = f"see dnslbctl why {pool['name']} for why the pool still publishes it"
         raise DnslbError(

@@ -536,6 +536,16 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         labels=("server", "state"),
     ),
     _gauge(
+        "dnslb_server_info",
+        "1 for each address of a named server, with that name.",
+        lambda s: {
+            (label, server["server_name"]): 1
+            for label, server in s.servers.by_label.items()
+            if "server_name" in server
+        },
+        labels=("server", "server_name"),
+    ),
+    _gauge(
         "dnslb_server_names",
         "Number of names that use the server.",
         lambda s: {label: server["names"] for label, server in s.servers.by_label.items()},

@@ -10,6 +10,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from dnslb.api.approval_advice import SUGGESTED_ARGUMENTS_MAX
+from dnslb.api.server_names import (
+    server_labels,
+)
 from dnslb.api.text import describe_obsolete_ids, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.commands.context import (
@@ -247,7 +250,7 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
         changes.append(ActivateConfig(context.get_digests_after_approval(config_lbs)))
     config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     descriptions = [f"the configuration of {key}" for key in config_keys]
-    descriptions += _describe_held_changes(other_changes, is_approved=True)
+    descriptions += _describe_held_changes(other_changes, context, is_approved=True)
     message = f"approved {join_limited(descriptions)}"
     lbs = tuple(dict.fromkeys(h.lb for h in held_changes))
     addresses = tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses)))
@@ -255,11 +258,14 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
     return AcceptedCommand(tuple(changes), message, lbs, addresses, held_ids=held_ids)
 
 
-def _describe_held_changes(holds: Sequence[HeldChange], *, is_approved: bool = False) -> list[str]:
+def _describe_held_changes(
+    holds: Sequence[HeldChange], context: CommandContext, *, is_approved: bool = False
+) -> list[str]:
     """Describe each change, or many withdrawals at once by their servers."""
     are_withdrawals = all(hold.kind == "withdrawal" and hold.change.after for hold in holds)
     if are_withdrawals and len(holds) > SUGGESTED_ARGUMENTS_MAX:
-        servers = join_limited(sorted({address for hold in holds for address in hold.addresses}))
+        addresses = sorted({address for hold in holds for address in hold.addresses})
+        servers = join_limited(server_labels(addresses, context.settings.server_by_address))
         return [f"{len(holds)} changes that withdraw {servers}"]
     return [_describe_held_change(hold, is_approved=is_approved) for hold in holds]
 
@@ -276,11 +282,12 @@ def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False)
 def _reject_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
     rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
-    description = join_limited(_describe_held_changes(held_changes))
+    description = join_limited(_describe_held_changes(held_changes, context))
     message = f"rejected {description}"
     note = "DNS is unchanged"
     if kept := {a for h in held_changes if h.kind == "withdrawal" for a in h.addresses}:
-        note += f", so clients will keep getting {join_limited(sorted(kept))}"
+        labels = server_labels(sorted(kept), context.settings.server_by_address)
+        note += f", so clients will keep getting {join_limited(labels)}"
     ids = tuple(h.id for h in held_changes)
     return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids, notes=(note,))
 

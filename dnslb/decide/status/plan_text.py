@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from dnslb.api.server_names import (
+    server_labels,
+)
 from dnslb.api.text import is_or_are, join_limited, join_words, plural
 from dnslb.decide.changes import reasons
 from dnslb.decide.changes.record_diff import RRsetDifference
@@ -201,7 +204,8 @@ def _describe_limit_hold(hold: reasons.LimitHold) -> str:
         setting_key = "max-withdraw-total" if limit.is_global else "max-withdraw"
         window_text = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
         detail = f" ({setting_key} = {limit.share * 100:g}% per {window_text})"
+    labels = server_labels(addresses, d.balancer.lb.server_by_address)
     return (
-        f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{detail} "
+        f"withdrawing {join_limited(labels)} from {d.key} exceeds the withdrawal limit{detail} "
         f"and needs approval; {format_explanation(_explain_difference(d, (), addresses))}"
     )

@@ -11,6 +11,7 @@ from dnslb.model.views.status import DownAddress, LoadBalancerView, Status
 from tests.control.metrics.samples import BUILD_INFO, Samples, parse_samples
 from tests.decide.controller_sim import make_balancer
 from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, settle, start
+from tests.dnslbctl.shared_servers import MACHINES, named_servers
 from tests.doubles.operations import (
     NOW,
     NOW_WALL,
@@ -113,3 +114,10 @@ async def test_figures_are_reused_until_health_or_an_unstable_alert_changes() ->
     alert = make_alert("warning")._replace(kind="unstable", subject=IP_1)
     figures = await cache.get(replace(sim.status, attention=(alert,)))
     assert figures.by_label[IP_1]["state"] == "unstable"
+
+
+async def test_names_of_servers_are_an_info_metric_and_other_series_stay_per_address() -> None:
+    samples = await scrape(named_servers(1).status)
+    pairs = [(address, name) for name, addresses in MACHINES.items() for address in addresses]
+    assert samples["dnslb_server_info"] == dict.fromkeys(pairs, 1)
+    assert samples["dnslb_server_state"] == {(address, "up"): 1 for address, _ in pairs}

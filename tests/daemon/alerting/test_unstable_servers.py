@@ -27,12 +27,12 @@ def page_check(address, number, interval_s):
 class Installation:
     """Names on the servers A and B, which stay in DNS."""
 
-    def __init__(self, name_count=1, interval_s=10.0):
+    def __init__(self, name_count=1, interval_s=10.0, server_names=()):
         lbs = (
             make_balancer(f"n{n}.example.org", *(page_check(a, n, interval_s) for a in (A, B)))
             for n in range(name_count)
         )
-        self.sim = healthy_sim(*lbs)
+        self.sim = healthy_sim(*(replace(lb, server_names=server_names) for lb in lbs))
         self.random = random.Random(1)
         self.error_rate = 0.0
         self.broken_path = None
@@ -133,3 +133,11 @@ def test_votes_give_one_warning_per_server_which_a_page_covers(failing):
     assert [alert.subject for alert in warnings] == failing
     assert "a majority of the agents has voted it down 4 times" in warnings[0].sentence
     assert warnings[0].part_of == (FIRST_NAME if B in failing else None)
+
+
+def test_warning_suggests_a_drain_of_the_whole_named_server():
+    installation = Installation(server_names=((A, "web1"),))
+    assert installation.run(360, error_rate=0.3) == {A}
+    (warning,) = installation.warnings
+    assert warning.sentence.startswith(f"web1 ({A}) is unstable")
+    assert warning.next.endswith("dnslbctl drain web1")

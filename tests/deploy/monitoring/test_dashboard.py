@@ -96,6 +96,19 @@ def test_addresses_in_dns_are_shown_only_from_a_leader(tmp_path: Path) -> None:
     assert_panel(tmp_path, timeline_by_series, "Addresses in DNS", "", {"": 1}, {})
 
 
+def test_table_of_servers_has_each_address_once_even_if_members_name_it_differently(
+    tmp_path: Path,
+) -> None:
+    timelines = member_timelines("a", "10") | member_timelines("b", "00")
+    for member in "ab":
+        timelines[series_name("dnslb_server_info", member, server="s", server_name=member)] = "11"
+        for server in "st":
+            timelines[series_name("dnslb_server_state", member, server=server, state="up")] = "11"
+    assert_panel(tmp_path, timelines, "Servers", "server_name", {'server_name="a"': 1, "": 1})
+    rows = {'server="s"': 1, 'server="t"': 1}
+    assert_panel(tmp_path, timelines, "Servers", "server", rows, rows)
+
+
 def test_table_of_servers_prefers_the_leader_and_is_never_empty(tmp_path: Path) -> None:
     timelines = member_timelines("a", "1--") | member_timelines("b", "00-")
     timelines[series_name("dnslb_server_state", "a", server="s", state="unstable")] = "1--"

@@ -7,6 +7,9 @@ from dataclasses import dataclass
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.server_names import (
+    server_labels,
+)
 from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.held_changes import HeldChange
@@ -118,7 +121,7 @@ class FailoverAlertBuilder:
             msg = self._describe_wait(finding, zone)
             hint = f"dnslbctl why {name}"
             facts = NO_FACTS
-        message = f"{_describe_problem(finding)}: {msg}"
+        message = f"{_describe_problem(finding, self.context.settings.server_by_address)}: {msg}"
         if stale_ips := finding.stale_addresses:
             message += f". A name server also still returns the withdrawn {join_limited(stale_ips)}"
         failed_addresses = () if finding.stage == "unknown" else (*finding.addresses, *stale_ips)
@@ -137,7 +140,8 @@ class FailoverAlertBuilder:
             finding.addresses
         )
         if never_passed_ips and (problem := self.detection_problems.get(name)):
-            yield check_detection_alert(name, *describe_detection_problem(name, problem))
+            texts = describe_detection_problem(name, problem, settings.server_by_address)
+            yield check_detection_alert(name, *texts)
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
             yield from self._write_failure_causes(name, zone, held_changes)
         view = self.context.balancers[name].view
@@ -243,15 +247,16 @@ def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[
     return None
 
 
-def _describe_problem(failover: BlockedFailover) -> str:
+def _describe_problem(failover: BlockedFailover, server_by_address: Mapping[str, str]) -> str:
     name, stage, addresses, is_confirmed, _, is_health_known = failover
-    addrs = join_limited(addresses, 3)
-    verb = is_or_are(addresses)
+    labels = server_labels(addresses, server_by_address)
+    addrs = join_limited(labels, 3)
+    verb = is_or_are(labels)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {addrs} would go unnoticed"
     if not is_health_known:
         place = f"{verb} still in" if is_confirmed and stage != "name-server" else "may still be in"
-        past_verb = "was" if len(addresses) == 1 else "were"
+        past_verb = "was" if len(labels) == 1 else "were"
         return f"{addrs} {past_verb} last seen down, and {place} {name}"
     if not is_confirmed:
         return f"{addrs} {verb} down but may still be in {name}, so some clients may get errors"

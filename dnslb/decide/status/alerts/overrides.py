@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.text import join_limited
+from dnslb.api.server_names import (
+    server_labels,
+)
+from dnslb.api.text import is_or_are, join_limited
+from dnslb.decide.overrides.reach import override_key
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.status import explanations
 from dnslb.model.current_time import Now
-from dnslb.model.operator_commands import OperatorState, Override, Pause
+from dnslb.model.grouping import group_by
+from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import AlertFacts, LoadBalancerView, Severity, StatusAlert
 
@@ -42,7 +48,9 @@ def pause_alerts(
             provider = settings.provider_of(view.zone).name
             if pause := find_pause(pauses, view.zone, view.name, provider):
                 kept_by_scope[pause.scope][view.name] = addresses
-    return [_pause_alert(pause, kept_by_scope[scope], now) for scope, pause in pauses.items()]
+    return [
+        _pause_alert(pause, kept_by_scope[scope], settings, now) for scope, pause in pauses.items()
+    ]
 
 
 def _awaiting_withdrawal(view: LoadBalancerView) -> set[str]:
@@ -53,7 +61,9 @@ def _awaiting_withdrawal(view: LoadBalancerView) -> set[str]:
     return failed.intersection(view.published).difference(view.desired)
 
 
-def _pause_alert(pause: Pause, kept_by_name: Mapping[str, set[str]], now: Now) -> StatusAlert:
+def _pause_alert(
+    pause: Pause, kept_by_name: Mapping[str, set[str]], settings: Settings, now: Now
+) -> StatusAlert:
     """Return the alert of a pause that keeps the failed addresses ``kept_by_name`` in DNS."""
     subject = pause.scope or "everything"
     scope_suffix = f" for {pause.scope}" if pause.scope else ""
@@ -64,9 +74,9 @@ def _pause_alert(pause: Pause, kept_by_name: Mapping[str, set[str]], now: Now) -
         severity: Severity = "warning" if is_forgotten else "info"
         return StatusAlert.new(severity, Kind.PAUSED, subject, text, next_step)
     addresses = tuple(sorted(set().union(*kept_by_name.values())))
-    verb = "is" if len(addresses) == 1 else "are"
+    labels = server_labels(addresses, settings.server_by_address)
     text = (
-        f"{join_limited(addresses, _SHOWN_MAX)} failed but {verb} still in DNS for "
+        f"{join_limited(labels, _SHOWN_MAX)} failed but {is_or_are(labels)} still in DNS for "
         f"{join_limited(sorted(kept_by_name), _SHOWN_MAX)}, because {text}"
     )
     facts = AlertFacts(failed=addresses)
@@ -78,11 +88,13 @@ def override_alerts(
 ) -> list[StatusAlert]:
     """Return alerts for the overrides that expire soon or may be forgotten."""
     alerts = []
-    for override in operator_state.all_overrides:
-        warning_wall = _warning_time_wall(override)
-        # A short override gets no warning, not even between its expiry and its removal.
-        if now.wall < warning_wall or warning_wall == override.expires_wall:
-            continue
+    # A short override gets no warning, not even between its expiry and its removal.
+    due = (
+        o
+        for o in operator_state.all_overrides
+        if now.wall >= _warning_time_wall(o) != o.expires_wall
+    )
+    for subject, override in dict.fromkeys(_by_server_name(due, settings)):
         scope_label = f" in {override.lb}" if override.lb else ""
         display_name = settings.display_name(override.lb, override.endpoint)
         text = f"{display_name}{scope_label} is {explanations.describe_override(override)}"
@@ -98,8 +110,39 @@ def override_alerts(
             text = f"{text}; this override expires soon"
             command = f"dnslbctl{lb_option} {override.kind} {endpoint_arg} --reason TEXT --for 1h"
             next_step = f"to extend the override, run {command}"
-        alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, next_step, facts))
+        alerts.append(StatusAlert.new("warning", kind, subject, text, next_step, facts))
     return alerts
+
+
+def _by_server_name(
+    overrides: Iterable[Override], settings: Settings
+) -> Iterator[tuple[str, Override]]:
+    """Yield each override's subject, and the override as its alert words it.
+
+    That has the server's name if the command covers the whole server in the load balancer, and no
+    load balancer if it does so in all. A suggested command then has the reach of the original one.
+    """
+    names = settings.server_by_address
+    commands = group_by(overrides, lambda o: (names.get(o.target), o.kind, o.created_wall))
+    for (server, _, _), group in commands.items():
+        is_whole_by_lb = _coverage(server, group, settings) if server else {}
+        is_everywhere = all(is_whole_by_lb.values())
+        for override in group:
+            if server and is_whole_by_lb.get(override.lb):
+                shown = replace(group[0], lb=ANY_SCOPE) if is_everywhere else override
+                yield override.endpoint, replace(shown, endpoint=server)
+            else:
+                yield override.endpoint, override
+
+
+def _coverage(server: str, overrides: Sequence[Override], settings: Settings) -> dict[str, bool]:
+    """Return, for each load balancer of a server, whether all its endpoints are overridden."""
+    keys = {override.key for override in overrides}
+    return {
+        lb.name: all(override_key(lb, endpoint) in keys for endpoint in endpoints)
+        for lb in settings.loadbalancers
+        if (endpoints := [e for e in lb.endpoints if lb.server_by_address.get(e.address) == server])
+    }
 
 
 def _warning_time_wall(override: Override | Pause) -> float:
