@@ -75,6 +75,7 @@ class DecisionFilter:
         for endpoint_id in line.gone:
             lines_by_id.pop(endpoint_id, None)
         copy = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
+        copy.ipv4 = None  # Older releases do not record this summary of the endpoints.
         state_line = structs.replace(copy, wall=0.0, endpoints=[], gone=[])
         is_new = self._line_if_changed("lb", line.name, state_line) is not None
         return copy if is_new or updates or line.gone else None

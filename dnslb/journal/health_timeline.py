@@ -30,6 +30,8 @@ _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
     "down": "down",
     "unknown": "unknown",
 }
+_IPV4_ID = "IPv4"
+"""Stands for all IPv4 addresses of a dual-stack name, in place of an endpoint's id."""
 
 
 class HealthChange(msgspec.Struct, array_like=True, gc=False):
@@ -60,6 +62,8 @@ class HealthChangeCollector:
         match line:
             case LoadBalancerLine(wall=wall, name=name):
                 self._add(HealthChange(wall, name, "", _HEALTH_BY_LB_STATE[line.state], wall))
+                if line.ipv4 or _IPV4_ID in self._latest_by_lb[name]:
+                    self._add(HealthChange(wall, name, _IPV4_ID, line.ipv4, wall))
                 for endpoint in line.endpoints:
                     self._add_endpoint(wall, name, endpoint)
                 self._remove(wall, name, line.gone)
@@ -106,6 +110,7 @@ class TimelineBuilder:
 
     def __init__(self, since_wall: float) -> None:
         self.timelines_by_lb: Timelines = {}
+        self.ipv4_timelines: dict[str, list[StateTransition]] = {}
         self._since_wall = since_wall
         # The timelines that have a state at present, by load balancer and endpoint id.
         self._open_timelines: dict[tuple[str, str], list[StateTransition]] = {}
@@ -134,7 +139,9 @@ class TimelineBuilder:
         elif key in self._drain_starts:
             self._end_drain(key, change.wall)
         timeline = self._open_timelines.get(key)
-        if timeline is None:
+        if timeline is None and change.endpoint_id == _IPV4_ID:
+            timeline = self.ipv4_timelines.setdefault(change.lb, [])
+        elif timeline is None:
             timelines_by_endpoint = self.timelines_by_lb.setdefault(change.lb, {})
             timeline = timelines_by_endpoint.setdefault(change.endpoint_id, [])
         if timeline:

@@ -205,7 +205,9 @@ class JournalArchive:
         if ended or is_end_missing or self.unwritable_since_wall is not None:
             builder.close_timelines()
         in_period = sorted(entry for entry in withdrawals if entry.wall >= since_wall)
-        return HealthHistory(builder.timelines_by_lb, builder.drains, in_period)
+        return HealthHistory(
+            builder.timelines_by_lb, builder.drains, in_period, builder.ipv4_timelines
+        )
 
     def _follow_writes(self, writes: list[ChangeView], file: JournalFile) -> ChangeCollector:
         """Find the outcome of a killed process's writes in the first file of the next process."""

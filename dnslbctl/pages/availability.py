@@ -32,12 +32,14 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
     figures = [_row_cells(r, is_shared=(r["lb"], r["address"]) in shared_keys) for r in rows]
 
     def render(withdrawal_label: str) -> list[str]:
+        table_rows: list[Sequence[Cell]] = []
+        for cells, row in zip(figures, rows, strict=True):
+            table_rows.append((*cells, _withdrawal_cell(row, withdrawal_label)))
+            if row.get("ipv4_outages"):
+                table_rows.append(_ipv4_cells(row))
         return table(
             _TABLE_HEADER,
-            (
-                (*cells, _withdrawal_cell(row, withdrawal_label))
-                for cells, row in zip(figures, rows, strict=True)
-            ),
+            table_rows,
             terminal,
             right=range(1, len(_TABLE_HEADER) - 1),
             optional_column=_TABLE_HEADER.index("MAINT."),
@@ -65,6 +67,20 @@ def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]
         duration_cell(row.get("in_service_down_seconds", row["down_seconds"])),
         duration_text(maintenance_s) if maintenance_s else "",
         duration_cell(row.get("in_service_unknown_seconds", row["unknown_seconds"])),
+    )
+
+
+def _ipv4_cells(row: messages.Availability) -> Sequence[Cell]:
+    """Return the extra row of a dual-stack name that has been without a working IPv4 address."""
+    return (
+        "  over IPv4",
+        format_percentage(row["ipv4_available"]),
+        (str(row["ipv4_outages"]), "warn"),
+        duration_cell(row["ipv4_longest_outage_seconds"] or 0.0),
+        duration_cell(row["ipv4_down_seconds"] or 0.0),
+        "",
+        duration_cell(row["ipv4_unknown_seconds"] or 0.0),
+        "",
     )
 
 

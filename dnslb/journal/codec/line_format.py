@@ -17,6 +17,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.facts import RecordFacts
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
+from dnslb.model.votes.health import VerdictState
 
 FORMAT_VERSION = 1
 """The version of the journal format. Readers reject higher versions."""
@@ -208,6 +209,8 @@ class LoadBalancerLine(JournalLine, tag="lb"):
     """The endpoints that changed."""
     gone: list[str] = []
     """The ids of the endpoints that were removed."""
+    ipv4: VerdictState | None = None
+    """See `LoadBalancerView.ipv4_health`. Releases up to 0.8.0 do not record it."""
 
 
 class LoadBalancerRemovedLine(JournalLine, tag="lb-gone"):

@@ -127,6 +127,7 @@ class OutputWriter:
                 if old_lines.get(endpoint_id) != line
             ],
             gone=[endpoint_id for endpoint_id in old_lines if endpoint_id not in new_lines],
+            ipv4=view.ipv4_health,
         )
 
     def _encode_change_updates(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:

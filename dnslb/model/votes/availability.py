@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -47,6 +47,8 @@ class HealthHistory(NamedTuple):
     drains: Sequence[DrainPeriod] = ()
     withdrawals: Sequence[Withdrawal] = ()
     """Those that this instance wrote itself."""
+    ipv4_timelines: Mapping[str, list[StateTransition]] = {}
+    """For each dual-stack name, when it had a working IPv4 address."""
 
 
 @dataclass(slots=True)
