@@ -15,7 +15,6 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.text import endpoint_name
 from dnslb.model.balancers.discovered_names import is_covered
-from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.recurrence import STABLE_AFTER_S
 from dnslb.model.views.status import MORE, LoadBalancerView, Status
 
@@ -215,7 +214,7 @@ def _health_reason(
         return _unknown_name_reason(view)
     if kind == Kind.ALL_DOWN or view.living == view.total:
         return ""
-    if kind in (Kind.FAILOVER_BLOCKED, Kind.FAMILY_DOWN) and _serves_unknown_ipv4(view):
+    if kind in (Kind.FAILOVER_BLOCKED, Kind.FAMILY_DOWN) and view.serves_unknown_ipv4:
         return _unchecked(f"the health of the IPv4 addresses of {view.name} is unknown")
     # A blocked failover without addresses was about a name of unknown health, which has ended.
     if not addresses and kind != Kind.FAILOVER_BLOCKED:
@@ -232,11 +231,6 @@ def _health_reason(
     if is_withheld and not addresses.isdisjoint(down_addresses):
         return STILL_IN_DNS
     return _unknown_address_reason(view, addresses)
-
-
-def _serves_unknown_ipv4(view: LoadBalancerView) -> bool:
-    may_have_record = view.published is None or bool(only_ipv4(view.published))
-    return may_have_record and view.ipv4_health == "unknown"
 
 
 def _outage_reason(status: Status, names: Iterable[str], addresses: frozenset[str]) -> str:

@@ -108,6 +108,8 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         yield f"the health of {names_text} is unknown{_minority_votes_text(status, unknown_lbs)}"
     if unserved_names := [lb_view.name for lb_view in lbs if lb_view.is_unserved]:
         yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
+    if names := sorted(lb.name for lb in lbs if lb.serves_unknown_ipv4):
+        yield f"the health of the IPv4 addresses of {join_limited(names, _SHOWN_MAX)} is unknown"
     if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _describe_uncertain_records(status)
     if degraded_lbs := [lb_view for lb_view in lbs if lb_view.has_lost_ipv6]:

@@ -7,6 +7,7 @@ import pytest
 from dnslb.alerts.problems import problems_by_key
 from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
+from dnslb.control.client_impact import client_impact
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.dual_stack import (
@@ -51,6 +52,8 @@ def test_unknown_ipv4_pages_after_a_minute(ipv6_vote: str, restarts: bool) -> No
     sim.wait(2)
     sentence = problems_by_key(sim.status)[BLOCKED].alert.sentence
     assert f"cannot fail over, and a failure of {PRIMARY_V4} would go unnoticed" in sentence
+    impact = client_impact(sim.status, {"names": 0, "of": []})
+    assert impact["sentence"].endswith(f"the IPv4 addresses of {NAME} is unknown")
     sim.vote_all("up")
     assert critical_kinds(sim) == set()
 
@@ -82,6 +85,18 @@ def test_unknown_ipv6_raises_one_warning_for_all_names() -> None:
         assert (alert.severity, alert.kind, alert.subject) == ("warning", "unknown", "IPv6")
     sim.vote_all("up")
     assert urgent_alerts(sim) == []
+
+
+@pytest.mark.parametrize(("delay_s", "has_warning"), [(0, False), (30, True)])
+def test_unknown_ipv4_neither_raises_nor_resolves_the_ipv6_warning(
+    delay_s: float, has_warning: bool
+) -> None:
+    sim = healthy_sim(settings_of(PRIMARY))
+    sim.vote_all({PRIMARY_V6: "unknown"})
+    sim.wait(delay_s)
+    sim.vote_all("unknown")
+    sim.wait(30)
+    assert any(alert.subject == "IPv6" for alert in urgent_alerts(sim)) == has_warning
 
 
 def test_ipv6_checks_that_have_never_worked_raise_nothing() -> None:
