@@ -30,6 +30,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Cordon, Override, Pause
+from dnslb.model.views.removed_addresses import removed_addresses
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
@@ -143,6 +144,8 @@ def status_message(
     }
     if not message["names_awaiting_checks"]:
         del message["names_awaiting_checks"]
+    if removed_count := len(removed_addresses(status)):
+        message["removed_addresses"] = removed_count
     if rising_count := sum(view.only_awaits_up_after for view in unhealthy_lbs):
         message["names_awaiting_up_after"] = rising_count
     if status.server_by_address:

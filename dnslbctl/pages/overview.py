@@ -11,7 +11,7 @@ from dnslb.api.server_names import (
 from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.servers import servers_summary, stop_lines
+from dnslbctl.pages.servers import servers_summary, stop_rows
 from dnslbctl.pages.status import (
     describe_failed_addresses,
     describe_flapping,
@@ -132,10 +132,8 @@ def shared_servers_lines(model: ViewModel) -> list[Line]:
 
 def drained_servers_lines(model: ViewModel, context: RenderContext) -> list[Line]:
     """Render the lines that say whether the drained servers may be stopped."""
-    lines = stop_lines(
-        model.servers.stop_advice(), context.terminal, model.servers.server_by_address
-    )
-    return [[(f"{'drained':12}", "dim"), *line] for line in lines]
+    rows = stop_rows(model.servers.stop_advice(), context.terminal, model.servers.server_by_address)
+    return [[(f"{label:12}", "dim"), *line] for label, line in rows]
 
 
 def _names_line(model: ViewModel) -> Line:

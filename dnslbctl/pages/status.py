@@ -24,7 +24,7 @@ from dnslbctl.pages.alerts import (
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
 from dnslbctl.pages.members import quorum_summary
-from dnslbctl.pages.servers import servers_summary
+from dnslbctl.pages.servers import servers_summary, stop_rows
 from dnslbctl.pages.steering import steering_rows
 from dnslbctl.state.folding import history_cut_at
 from dnslbctl.state.server_overrides import overrides_by_server
@@ -72,6 +72,8 @@ def status_page(
     changes: Sequence[messages.Change] = (),
     servers: Sequence[messages.Server] = (),
     overrides: Sequence[messages.StandingOrder] = (),
+    *,
+    stop_advice: Mapping[str, messages.StopAdvice] = {},
 ) -> list[str]:
     """Render the whole status page: the headline, the alerts, then the summary.
 
@@ -99,6 +101,9 @@ def status_page(
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))
     rows += _override_rows(status, overrides)
+    for label, line in stop_rows(stop_advice, terminal, status.get("server_names", {})):
+        # The advice on drained servers continues the rows of their overrides.
+        rows.append(("" if label == rows[-1][0] else label, line[0]))
     rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]
     rows += steering_rows(status)
     rows += _cluster_rows(status, members)

@@ -16,7 +16,13 @@ from dnslb.api.server_names import (
     group_by_server,
     server_of,
 )
-from dnslb.api.servers import ServerUse, summarize_machine, summarize_server, with_stop_advice
+from dnslb.api.servers import (
+    ServerUse,
+    removed_server,
+    summarize_machine,
+    summarize_server,
+    with_stop_advice,
+)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -85,7 +91,8 @@ class ServerIndex:
 
     def stop_advice(self) -> dict[str, messages.StopAdvice]:
         """Return the advice that is still valid, by address."""
-        servers = (self._summarize(a) for a in self._stop_advice if a in self._index())
+        servers = [self._summarize(a) for a in self._stop_advice if a in self._index()]
+        servers += self.removed()
         return {server["address"]: server["stop"] for server in servers if "stop" in server}
 
     def stopped_too_early(self) -> list[str]:
@@ -94,7 +101,7 @@ class ServerIndex:
             address
             for address, advice in sorted(self.stop_advice().items())
             if advice["cached_seconds"]
-            if any(lb.rows[index].state == "down" for lb, index in self._index()[address])
+            if any(lb.rows[index].state == "down" for lb, index in self._index().get(address, ()))
         ]
 
     def __len__(self) -> int:
@@ -114,13 +121,27 @@ class ServerIndex:
         return [name for name, lb in self._lbs.items() if lb.address_counts.keys() & addresses]
 
     def find(self, server: str) -> messages.Server | None:
-        """Return the server with this name or address, or None if no name uses it."""
+        """Return the server with this name or address, or None if there is none."""
+        if self._is_removed(server):
+            return removed_server(server, self._stop_advice[server])
         server = server_of(server, self.server_by_address)
         return self._summarize_group(server) if server in self._groups() else None
 
     def all(self) -> list[messages.Server]:
         """Return the servers as the control API describes them with ``group=1``."""
         return [self._summarize_group(server) for server in self._groups()]
+
+    def removed(self) -> list[messages.Server]:
+        """Return the addresses that no name lists any more, but that the daemon still follows."""
+        items = self._stop_advice.items()
+        return [removed_server(a, advice) for a, advice in items if self._is_removed(a)]
+
+    def rows(self) -> list[messages.Server]:
+        """Return the rows of the table. Unlike the counts, it includes the removed addresses."""
+        return self.all() + self.removed()
+
+    def _is_removed(self, address: str) -> bool:
+        return "removed" in self._stop_advice.get(address, ()) and address not in self._index()
 
     def _groups(self) -> dict[str, list[str]]:
         if self._addresses_by_server is None:

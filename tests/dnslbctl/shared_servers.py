@@ -10,7 +10,10 @@ from pathlib import Path
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.views.drain_progress import DrainProgress
+from dnslb.model.views.removed_addresses import removed_addresses
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.overrides.harness import reload
 from tests.dnslbctl.daemon import Daemon, running_daemon
 
 HEALTHY = "192.0.2.1"
@@ -51,6 +54,18 @@ class ServedController:
 
     def undecided_ids(self) -> list[str]:
         return [c.id for c in self.sim.status.changes if c.state == "held" and not c.dropped]
+
+    def remove(self, address: str, cached_s: float) -> None:
+        """Remove an address from all names, and report that it is cached for ``cached_s``."""
+        lbs = self.sim.settings.loadbalancers
+        reload(
+            self.sim, *(make_balancer(lb.name, *sorted({*lb.addresses} - {address})) for lb in lbs)
+        )
+        self.sim.command("approve", *self.undecided_ids())
+        self.sim.wait(2)
+        records = tuple(removed_addresses(self.sim.status)[address])
+        self.daemon.fake_ops.drains = {address: DrainProgress(cached_s=cached_s, removed=records)}
+        self.daemon.fake_ops.set_status(self.sim.status)
 
     def published(self) -> set[str]:
         return {a for lb in self.sim.status.loadbalancers.values() for a in lb.published}

@@ -87,7 +87,7 @@ def endpoint_keys(
 
 
 def server_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
-    servers = [s for s in model.servers.all() if not terms or matches(terms, _server_text(s))]
+    servers = [s for s in model.servers.rows() if not terms or matches(terms, _server_text(s))]
     return [ServerKey(server_id(s)) for s in sort_servers(servers, [_SERVER_SORT_KEYS[sort_order]])]
 
 

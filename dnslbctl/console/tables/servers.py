@@ -19,7 +19,7 @@ class ServerTable(Table[messages.Server]):
     """A row for each server."""
 
     def _declare_columns(self, width: int) -> Sequence[Column[messages.Server]]:
-        servers = self._model.servers.all()
+        servers = self._model.servers.rows()
         label_width = max((display_width(server_cell(server)) for server in servers), default=0)
         dns_width = 2 * len(f"{len(self._model.lbs):,}") + 4
         return (

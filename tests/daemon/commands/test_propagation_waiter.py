@@ -512,10 +512,10 @@ async def test_named_server_waits_for_an_address_that_it_may_have_had(
     async with rig.tracking_drains():
         await trio.sleep(250.5)
         assert await rig.stop_advice() == "safe to stop in 51s"
-        assert await rig.stop_advice(FORMER_IP) == f"clients may get {FORMER_IP} for another 51s"
+        assert await rig.stop_advice(FORMER_IP) == "may be cached for 51s"
         assert (await rig.wait(subject="web1")).sentences[-1] == "web1: safe to stop"
         assert is_just_after(300)
-        assert await rig.stop_advice(FORMER_IP) == f"clients no longer get {FORMER_IP}"
+        assert await rig.stop_advice(FORMER_IP) == "clients no longer get it"
 
 
 @pytest.mark.parametrize(

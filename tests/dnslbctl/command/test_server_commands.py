@@ -231,6 +231,19 @@ def test_drain_without_wait_points_to_the_countdown_in_servers(served, cli):
     served.daemon.fake_ops.drains = {FAILED[0]: DrainProgress(cached_s=51)}
     served.daemon.fake_ops.set_status(served.sim.status)
     assert "safe to stop in 51s; drained" in cli.ctl("servers")[1]
+    assert f"{FAILED[0]}: safe to stop in 51s" in cli.ctl("status")[1]
+
+
+def test_removed_address_stays_visible_while_it_is_cached(served, cli, monkeypatch):
+    served.remove(FAILED[0], cached_s=51)
+    assert f"{FAILED[0]}: may be cached for 51s" in cli.ctl("status")[1]
+    assert "resolvers may cache it until " in cli.ctl("why", FAILED[0])[1]
+    assert cli.ctl("drain", FAILED[0], "--reason", "renumbered", "--wait")[0] == 0
+    assert FAILED[0] not in cli.ctl("servers")[1]
+    use_terminal(monkeypatch)
+    assert FAILED[0] not in cli.ctl("servers", "--json")[1] + cli.ctl("servers", HEALTHY)[1]
+    row = cli.ctl("servers")[1].splitlines()[1]
+    assert all(text in row for text in (FAILED[0], "removed", "0 of 6", "may be cached for 51s"))
 
 
 @pytest.mark.parametrize(

@@ -224,3 +224,18 @@ def test_impact_names_a_server_that_was_stopped_during_its_countdown(tmp_path):
     with serving(settle(sim, FAILED[0]), tmp_path / "s") as served:
         served.daemon.fake_ops.drains = {FAILED[0]: DrainProgress(cached_s=51)}
         run_console(served.daemon.path, scenario)
+
+
+def test_removed_address_keeps_its_row_while_the_daemon_follows_it(served):
+    async def scenario(driver):
+        await driver.press("2")
+        await driver.wait_text("6 of 6")
+        served.remove(FAILED[0], cached_s=51)
+        await driver.wait_text("0 of 6  may be cached for 51s")
+        await driver.press("g", "enter")
+        await driver.wait_text("no longer an endpoint")
+        await driver.press("escape")
+        served.daemon.fake_ops.drains = {}
+        await driver.wait_until(lambda: "may be cached" not in driver.text)
+
+    run_console(served.daemon.path, scenario)
