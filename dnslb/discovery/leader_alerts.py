@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 import trio
 
 from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
@@ -50,6 +52,9 @@ class LeaderAlerts:
         elif key not in self._expiries:
             self._alerts.clear(kind, subject)
         self._raised_keys.discard(key)
+
+    def in_open_incidents(self, kind: Kind) -> Mapping[str, OpenAlert]:
+        return self._alerts.in_open_incidents(kind)
 
     async def run(self) -> None:
         """Clear the alerts that were not raised again in time, until cancelled."""

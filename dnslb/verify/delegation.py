@@ -7,6 +7,10 @@ therefore needs one of these findings, each confirmed by this machine's resolver
 - A delegated server returns other records than dnslb's.
 - It still returns an address that dnslb has withdrawn. Only this reveals a copy of the zone.
 - The parent zone says that the zone does not exist.
+- The parent no longer delegates a zone that it did delegate, and dnslb's records do not resolve.
+
+After a restart or a leader change, an open incident stands in for the lost findings. Its alert
+fires again at once, and until a check rules it out.
 
 No query is sent for a zone whose name servers are all on loopback.
 """
@@ -14,6 +18,7 @@ No query is sent for a zone whose name servers are all on loopback.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -42,6 +47,10 @@ PAUSE_BETWEEN_ZONES_S = 5.0
 """The pause between the checks of two zones."""
 DELEGATED_ELSEWHERE = Kind.DELEGATED_ELSEWHERE
 SIGNATURES_EXPIRED = Kind.SIGNATURES_ENDED
+_PROBLEM_BY_KIND = {
+    DELEGATED_ELSEWHERE: "a wrong or missing delegation",
+    SIGNATURES_EXPIRED: "expired DNSSEC signatures",
+}
 _TLDS_WITHOUT_REGISTRY = frozenset(
     {"arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"}
 )
@@ -58,7 +67,9 @@ class _Finding(NamedTuple):
     next_step: str
     outdated_name: str = ""
     """The name for which a withdrawn address was returned, if that is the finding."""
-    is_expiry: bool = False
+    is_undelegated: bool = False
+    is_inherited: bool = False
+    """Whether it is known only from an open incident, which does not tell its cause."""
 
 
 @dataclass(slots=True)
@@ -109,11 +120,11 @@ class DelegationChecker:
         """Check every zone periodically, and after each withdrawal, until cancelled."""
         end_mono = self._clock.now().mono + TICK_S
         while True:
-            withdrawn_zones = await self._wait_for_withdrawals(end_mono)
+            urgent_zones = await self._wait_for_urgent_zones(end_mono)
             start_mono = self._clock.now().mono
             end_mono = start_mono + TICK_S
             self._update_zones()
-            for name in withdrawn_zones & self._zones.keys():
+            for name in urgent_zones & self._zones.keys():
                 self._zones[name].due_mono = -inf
             # A round ends with its tick, so that a withdrawal does not wait for hundreds of zones.
             for zone in sorted(self._zones.values(), key=lambda zone: zone.due_mono):
@@ -122,18 +133,30 @@ class DelegationChecker:
                 zone.due_mono = start_mono + await self._check_and_get_interval_s(zone)
                 await trio.sleep(PAUSE_BETWEEN_ZONES_S)
 
-    async def _wait_for_withdrawals(self, until_mono: float) -> set[str]:
-        """Return the zones in which a withdrawal has become complete, by ``until_mono``."""
+    async def _wait_for_urgent_zones(self, until_mono: float) -> set[str]:
+        """Return the zones that get a complete withdrawal or inherit an alert by ``until_mono``."""
         with trio.move_on_after(max(0.0, until_mono - self._clock.now().mono)):
             while True:
                 if zones := self._withdrawals.update(self._clock.now().mono):
                     return zones
+                if zones := self._take_over_reported_zones():
+                    return zones
                 await trio.sleep(WITHDRAWAL_POLL_S)
         return set()
+
+    def _take_over_reported_zones(self) -> set[str]:
+        """Begin to track the new zones that have an open incident, and return them."""
+        reported = {
+            zone for kind in _PROBLEM_BY_KIND for zone in self._alerts.in_open_incidents(kind)
+        }
+        if untracked := reported - self._zones.keys():
+            self._update_zones()
+        return untracked & self._zones.keys()
 
     def _update_zones(self) -> None:
         """Refresh the zones and their records, and clear the alerts of zones that are gone."""
         earlier = self._zones
+        tracked_names = set(earlier)
         self._zones = {}
         for name in self._published.names():
             if (zone_name := self._published.zone_of(name)) is None:
@@ -146,6 +169,21 @@ class DelegationChecker:
         for zone in earlier.values():
             for kind in zone.findings:
                 self._alerts.clear(kind, zone.name)
+        self._inherit_alerts(self._zones.keys() - tracked_names)
+
+    def _inherit_alerts(self, zone_names: set[str]) -> None:
+        """Raise the alerts that an earlier process or leader has reported for these zones."""
+        for kind, problem in _PROBLEM_BY_KIND.items():
+            for name in sorted(zone_names.intersection(self._alerts.in_open_incidents(kind))):
+                self._once_delegated.add(name)
+                self._zones[name].due_mono = -inf
+                finding = _Finding(
+                    f"{name} had {problem} before dnslb restarted or the leader changed, and no "
+                    "check has confirmed a fix",
+                    f"inspect the zone with dig +trace {name} SOA; dnslb keeps checking it",
+                    is_inherited=True,
+                )
+                self._set_alert(self._zones[name], kind, finding)
 
     async def _check_and_get_interval_s(self, zone: _Zone) -> float:
         interval_s = INTERVAL_S
@@ -160,25 +198,41 @@ class DelegationChecker:
     async def _check_zone(self, zone: _Zone) -> None:
         try:
             servers = [s for s in await self._find_servers(zone.name) if not is_loopback(s.address)]
-            if not servers:
-                return
+            is_exempt = not servers
         except NameServersUnknown:
-            if await self._is_private(zone):
-                return
             servers = []  # They may be unknown because the domain has expired.
+            is_exempt = await self._is_private(zone)
+        if is_exempt:
+            for kind in _PROBLEM_BY_KIND:
+                self._set_alert(zone, kind, None)
+            return
         referral = await self._view.fetch_referral(zone.name)
         if not referral.hosts:
-            self._set_alert(zone, DELEGATED_ELSEWHERE, await self._find_expiry(zone, referral))
+            await self._check_undelegated_zone(zone, referral)
             return
         self._once_delegated.add(zone.name)
-        if any(finding.is_expiry for finding in zone.findings.values()):
+        if any(finding.is_undelegated for finding in zone.findings.values()):
             self._set_alert(zone, DELEGATED_ELSEWHERE, None)
         if not servers:
             raise _Inconclusive
-        finding = await self._find_expired_signatures(zone, referral, servers)
-        self._set_alert(zone, SIGNATURES_EXPIRED, finding)
+        with suppress(_Inconclusive):
+            finding = await self._find_expired_signatures(zone, referral, servers)
+            self._set_alert(zone, SIGNATURES_EXPIRED, finding)
         finding = await self._find_wrong_delegation(zone, referral, servers)
         self._set_alert(zone, DELEGATED_ELSEWHERE, finding)
+
+    async def _check_undelegated_zone(self, zone: _Zone, referral: Referral) -> None:
+        """Judge a zone that its parent does not delegate, which is normal for a private one."""
+        was_delegated = zone.name in self._once_delegated
+        if was_delegated and not referral.parent:
+            raise _Inconclusive  # The resolver does not even find the top-level domain.
+        finding = await self._find_expiry(zone, referral)
+        if finding is None and was_delegated:
+            finding = await self._find_lost_delegation(zone, referral)
+        self._set_alert(zone, DELEGATED_ELSEWHERE, finding)
+        self._set_alert(zone, SIGNATURES_EXPIRED, None)  # No DS record requires signatures.
+        if finding is None and was_delegated:
+            raise _Inconclusive  # The resolver may only have cached the delegation.
 
     def _set_alert(self, zone: _Zone, kind: Kind, finding: _Finding | None) -> None:
         if finding is not None:
@@ -193,7 +247,7 @@ class DelegationChecker:
         return await self._provider_calls_private(zone.name)
 
     async def _find_expiry(self, zone: _Zone, referral: Referral) -> _Finding | None:
-        """Judge a zone that its parent does not delegate, which is normal for a private one."""
+        """Find out whether both the parent and the resolver deny that a public zone exists."""
         parent = referral.parent
         has_registry = "." not in parent and parent not in _TLDS_WITHOUT_REGISTRY
         is_public = has_registry or zone.name in self._once_delegated
@@ -205,7 +259,28 @@ class DelegationChecker:
             f"the domain of {zone.name} may have expired: the name servers of {parent} and this "
             "machine's resolver both report that the zone does not exist",
             f"renew the domain at the registrar, or restore the delegation of {zone.name}",
-            is_expiry=True,
+            is_undelegated=True,
+        )
+
+    async def _find_lost_delegation(self, zone: _Zone, referral: Referral) -> _Finding | None:
+        """Find out whether dnslb's records have stopped resolving, now that the delegation is gone.
+
+        The response code does not tell: a parent returns NOERROR if it has a wildcard, or if it
+        signs its denials on the fly (RFC 9824).
+        """
+        if await self._is_private(zone):
+            return None
+        if not zone.records:
+            raise _Inconclusive
+        for key, values in zone.records.items():
+            if await self._view.resolver_returns(key, values):
+                return None
+        return _Finding(
+            f"{referral.parent} no longer delegates {zone.name}, and this machine's resolver does "
+            f"not return dnslb's records for {min(zone.records).name}, so failover has no effect",
+            f"restore the NS records of {zone.name} in its parent zone, or renew the domain if it "
+            "has expired",
+            is_undelegated=True,
         )
 
     async def _find_expired_signatures(
@@ -214,7 +289,10 @@ class DelegationChecker:
         if not referral.is_signed:
             return None
         now_wall = self._clock.now().wall
-        if not (problem := await self._view.find_expired_signatures(zone.name, servers, now_wall)):
+        problem = await self._view.find_expired_signatures(zone.name, servers, now_wall)
+        if problem is None:
+            raise _Inconclusive
+        if not problem:
             return None
         return _Finding(
             f"{problem}, so resolvers that validate DNSSEC cannot resolve any name in {zone.name}",
@@ -226,8 +304,13 @@ class DelegationChecker:
     ) -> _Finding | None:
         if referral.names_any(servers):
             return None
-        if finding := await self._find_copy(zone, referral, servers):
-            return finding
+        finding = await self._find_copy(zone, referral, servers)
+        if finding is None or finding.is_inherited:
+            return await self._find_other_records(zone, referral) or finding
+        return finding
+
+    async def _find_other_records(self, zone: _Zone, referral: Referral) -> _Finding | None:
+        """Find out whether neither the resolver nor a delegated server returns dnslb's records."""
         if not zone.records:
             raise _Inconclusive
         key = min(key for key, values in zone.records.items() if values)
@@ -245,13 +328,15 @@ class DelegationChecker:
         earlier = zone.findings.get(DELEGATED_ELSEWHERE)
         outdated_name = earlier.outdated_name if earlier else ""
         withdrawals = self._withdrawals.sample(zone.name, outdated_name)
-        if not (withdrawals or outdated_name) or await self._is_private(zone):
+        is_suspect = earlier is not None and (earlier.is_inherited or bool(outdated_name))
+        if not (withdrawals or is_suspect) or await self._is_private(zone):
             return None
         if await self._view.shares_address(referral, servers):
             return None
         if finding := await self._find_withdrawn_address(referral, withdrawals):
             return finding
-        if not outdated_name or any(entry.name == outdated_name for entry in withdrawals):
+        # The delegated servers have applied a withdrawal, of the outdated name if that is known.
+        if any(outdated_name in ("", entry.name) for entry in withdrawals):
             return None
         # The address is back in DNS. The copy looks right again, but would miss the next failover.
         if await self._view.has_current_secondaries(zone.name, referral, servers):

@@ -42,6 +42,7 @@ class HttpsHintChecker:
         self._published_records = records
         self._alerts = alerts
         self._alerted_names: set[str] = set()
+        self._checked_names: set[str] = set()
 
     async def run(self) -> None:
         """Periodically alert about withdrawn addresses that an HTTPS record still lists as address
@@ -52,13 +53,22 @@ class HttpsHintChecker:
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
             down_by_name = self._published_records.withdrawn_as_down()
+            reported_names = self._alerts.in_open_incidents(STALE_HINT_KIND)
+            self._checked_names &= down_by_name.keys()
             for name in self._alerted_names - down_by_name.keys():
                 self._set_alert(name, set())
             for name, addresses in down_by_name.items():
                 zone_records = self._published_records.records(name)
                 hints = await self._query_hints(zone_records[0], name) if zone_records else None
                 if hints is not None:
+                    self._checked_names.add(name)
                     self._set_alert(name, hints & set(addresses))
+                elif name in reported_names and name not in self._checked_names:
+                    self._raise_alert(
+                        name,
+                        f"the HTTPS record of {name} had an address hint for a failed address, "
+                        "and dnslb has not been able to check it again",
+                    )
                 await trio.sleep(PAUSE_BETWEEN_NAMES_S)
 
     async def _query_hints(self, zone: str, name: str) -> set[str] | None:
@@ -83,13 +93,19 @@ class HttpsHintChecker:
             self._alerted_names.discard(name)
             self._alerts.clear(STALE_HINT_KIND, name)
             return
+        self._raise_alert(
+            name,
+            f"the HTTPS record of {name} has an address hint for {', '.join(sorted(down_hints))}, "
+            "which is down: browsers may try it first",
+        )
+
+    def _raise_alert(self, name: str, message: str) -> None:
         self._alerted_names.add(name)
         self._alerts.put(
             "warning",
             STALE_HINT_KIND,
             name,
-            f"the HTTPS record of {name} has an address hint for {', '.join(sorted(down_hints))}, "
-            "which is down: browsers may try it first",
+            message,
             "remove ipv4hint and ipv6hint from that record, so that browsers use the A and "
             "AAAA records that dnslb manages",
         )

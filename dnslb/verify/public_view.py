@@ -157,16 +157,18 @@ class PublicView:
 
     async def find_expired_signatures(
         self, zone: str, servers: Iterable[NameServer], now_wall: float
-    ) -> str:
+    ) -> str | None:
         """Describe the first server whose DNSSEC signatures have expired, or return "".
 
         A server without signatures is ignored, because it may just be showing this machine a
-        different view.
+        different view. Returns None if no server gives an authoritative response.
         """
+        has_response = False
         for server in servers:
             response = await self._send_query(server.address, Question(zone, "SOA", dnssec_ok=True))
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
+            has_response = True
             expiry_times = [
                 # Bytes 8 to 11 of an RRSIG record are the signature's expiry time (RFC 4034 3.1).
                 float(int.from_bytes(rdata[8:12], "big"))
@@ -176,7 +178,7 @@ class PublicView:
             ]
             if expiry_times and max(expiry_times) < now_wall - EXPIRY_GRACE_S:
                 return f"the DNSSEC signatures on {server} expired at {to_time(max(expiry_times))}"
-        return ""
+        return "" if has_response else None
 
 
 def _records_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:

@@ -17,6 +17,7 @@ from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify import dns_query
 from dnslb.verify.dns_query import NameServer, Question
 from tests.fake_clock import FakeClock
+from tests.providers.alert_recorder import AlertRecorder
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.verify.responses import make_response
 
@@ -85,7 +86,7 @@ async def verify_change(
         names=list, watched_names=list, withdrawn_as_down=dict, withdrawals=list
     )
     with trio.move_on_after(15):
-        await verifier.run(reports.append, nothing_published, Mock())
+        await verifier.run(reports.append, nothing_published, AlertRecorder())
     return reports[-1]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.alert_kinds import entry_of
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.views.status import NO_FACTS, AlertFacts
 
 
@@ -11,6 +12,20 @@ class AlertRecorder:
 
     def __init__(self) -> None:
         self.alerts_by_key: dict[tuple[str, str], tuple[str, str]] = {}
+        self.open_by_kind: dict[str, dict[str, OpenAlert]] = {}
+
+    def in_open_incidents(self, kind: str) -> dict[str, OpenAlert]:
+        return self.open_by_kind.get(kind, {})
+
+    def open_incidents(self) -> None:
+        """Give each firing alert an incident that began at time 0."""
+        for (kind, subject), (severity, _) in self.alerts_by_key.items():
+            self.open_by_kind.setdefault(kind, {})[subject] = OpenAlert(severity, 0.0)
+
+    def restart(self) -> None:
+        """Lose the firing alerts, and keep only their incidents."""
+        self.open_incidents()
+        self.alerts_by_key.clear()
 
     def put(
         self,

@@ -7,6 +7,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.delegation import (
     DELEGATED_ELSEWHERE,
@@ -70,7 +71,7 @@ class FakeDelegation:
         if address == "10.0.0.8":
             return make_response(question, *self.parent_records)
         if address == OWN_SERVER.address:
-            return make_response(question, *self.soa_records)
+            return make_response(question, *self.soa_records) if self.soa_records else None
         return make_response(
             question, *(f"{key().name}. 60 IN A {value}" for value in self.foreign_ips)
         )
@@ -178,3 +179,17 @@ async def test_expired_signatures_alert_only_if_parent_has_ds_record(
     query_count = len(fake_delegation.queried_ips)
     await trio.sleep(INTERVAL_S / 2)
     assert (len(fake_delegation.queried_ips) > query_count) == has_alert
+
+
+async def test_reported_signatures_stay_expired_until_a_server_responds(
+    fake_delegation: FakeDelegation, autojump_clock: MockClock
+) -> None:
+    fake_delegation.alerts.open_by_kind[SIGNATURES_EXPIRED] = {ZONE: OpenAlert("warning", 0.0)}
+    fake_delegation.parent_records = (f"{ZONE}. 60 IN NS ns1.example.org.", DS_RECORD)
+    signed_soa = fake_delegation.soa_records
+    fake_delegation.soa_records = ()
+    await trio.sleep(3 * TICK_S)
+    assert list(fake_delegation.alerts.alerts_by_key) == [(SIGNATURES_EXPIRED, ZONE)]
+    fake_delegation.soa_records = signed_soa
+    await trio.sleep(2 * TICK_S)
+    assert fake_delegation.alerts.alerts_by_key == {}

@@ -7,6 +7,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import NameServer, QueryFailure, Question
 from dnslb.verify.https_hints import STALE_HINT_KIND, HttpsHintChecker, hinted_ips
@@ -67,6 +68,17 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     records.down_ips_by_name = {}
     await trio.sleep(30)
     assert alerts.alerts_by_key == {}
+
+
+async def test_reported_hint_alerts_after_a_restart_until_it_is_checked(nursery, autojump_clock):
+    records, alerts = FakeHttpsHintRecords(), AlertRecorder()
+    alerts.open_by_kind[STALE_HINT_KIND] = {WWW: OpenAlert("warning", 0.0)}
+    records.down_ips_by_name = {WWW: {"192.0.2.9"}}
+    nursery.start_soon(HttpsHintChecker(records.find, records, records, alerts).run)
+    for unknown_names, has_alert in (({WWW}, True), (set(), False), ({WWW}, False)):
+        records.changing_names = unknown_names
+        await trio.sleep(30)
+        assert bool(alerts.alerts_by_key) == has_alert
 
 
 @pytest.mark.parametrize(

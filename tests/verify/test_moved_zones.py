@@ -36,6 +36,26 @@ class Internet:
         self.has_known_servers = True
         self.is_private = False
         self.queried_names = []
+        self.denial_rcode = "NXDOMAIN"
+        self._process = trio.CancelScope()
+
+    async def run_dnslb(self):
+        while True:
+            checker = DelegationChecker(
+                self.find_servers,
+                self.records,
+                self.alerts,
+                FakeClock(),
+                verify_timeout_s=60,
+                is_private=self.provider_calls_private,
+                view=PublicView(self.query, self.name_servers, self.addresses),
+            )
+            with trio.CancelScope() as self._process:
+                await checker.run()
+
+    def restart_dnslb(self):
+        self._process.cancel()
+        self.alerts.restart()
 
     @property
     def messages(self):
@@ -76,7 +96,7 @@ class Internet:
         if address in self.silent_ips:
             return None
         if address == PARENT_IP and not self.delegated_host:
-            return make_response(question, rcode="NXDOMAIN")
+            return make_response(question, rcode=self.denial_rcode)
         if address == PARENT_IP:
             return make_response(question, f"{prefix} {self.delegated_host}.", has_aa_flag=False)
         if question.rtype == "SOA":
@@ -90,16 +110,7 @@ class Internet:
 @pytest.fixture
 def internet(nursery):
     world = Internet()
-    checker = DelegationChecker(
-        world.find_servers,
-        world.records,
-        world.alerts,
-        FakeClock(),
-        verify_timeout_s=60,
-        is_private=world.provider_calls_private,
-        view=PublicView(world.query, world.name_servers, world.addresses),
-    )
-    nursery.start_soon(checker.run)
+    nursery.start_soon(world.run_dnslb)
     return world
 
 
@@ -237,3 +248,93 @@ async def test_subzone_warns_if_its_delegation_disappears(internet, autojump_clo
     await trio.sleep(INTERVAL_S)
     (message,) = internet.messages
     assert f"{SUBZONE} may have expired: the name servers of {ZONE} and" in message
+
+
+PARKED = {"delegated_host": "", "denial_rcode": "NOERROR", "resolved_ips": ("192.0.2.99",)}
+ERRORS = [
+    {"silent_ips": (PARENT_IP,)},
+    {"denial_rcode": "SERVFAIL"},
+    {"has_resolver": False},
+    {"resolvable_zones": set()},
+]
+
+
+@pytest.fixture
+async def subzone(internet, monkeypatch):
+    """The internet, after dnslb has seen the delegation of a subzone."""
+    monkeypatch.setattr(expected_records, "ZONE", SUBZONE)
+    internet.records.rrsets_by_name = {NAME: internet.records.rrsets_by_name[NAME]}
+    internet.resolvable_zones.add(ZONE)
+    await trio.sleep(TICK_S + 1)
+    return internet
+
+
+@pytest.mark.parametrize(
+    "parent",
+    [
+        pytest.param({}, id="wildcard"),
+        pytest.param({"resolved_ips": ()}, id="compact denial"),
+        pytest.param({"denial_rcode": "NXDOMAIN"}, id="resolver rewrites NXDOMAIN"),
+    ],
+)
+async def test_lost_delegation_warns_through_a_restart_until_it_is_restored(
+    subzone, autojump_clock, parent
+):
+    subzone.change(PARKED | parent)
+    await subzone.withdraw()
+    (message,) = subzone.messages
+    assert message.startswith(f"{ZONE} no longer delegates {SUBZONE}")
+    subzone.restart_dnslb()
+    await trio.sleep(1)
+    assert subzone.messages == [message]
+    subzone.delegated_host = "ns.own.test"
+    await trio.sleep(2 * TICK_S)
+    assert not subzone.messages
+
+
+@pytest.mark.parametrize("setup", [*ERRORS, {"is_private": True}])
+async def test_error_or_private_zone_is_no_lost_delegation(subzone, autojump_clock, setup):
+    subzone.change(PARKED | setup)
+    await subzone.withdraw()
+    assert not subzone.messages
+
+
+async def test_lost_delegation_warns_soon_after_it_leaves_the_resolvers_cache(
+    subzone, autojump_clock
+):
+    subzone.change(PARKED | {"resolved_ips": NEW_IPS})
+    await subzone.withdraw()
+    assert not subzone.messages
+    subzone.change(PARKED)
+    await trio.sleep(RETRY_S + TICK_S)
+    assert subzone.messages
+
+
+@pytest.mark.parametrize("error", ERRORS)
+async def test_error_after_a_restart_does_not_resolve_a_lost_delegation(
+    subzone, autojump_clock, error
+):
+    subzone.change(PARKED)
+    await subzone.withdraw()
+    subzone.change(error)
+    subzone.restart_dnslb()
+    await trio.sleep(RETRY_S)
+    (message,) = subzone.messages
+    assert "no check has confirmed a fix" in message
+
+
+@pytest.mark.parametrize("fix", [{"delegated_host": "ns.own.test"}, {"copied_serial": 2}])
+async def test_new_leader_continues_the_alert_about_a_copy(internet, autojump_clock, fix):
+    await internet.withdraw()
+    records = internet.records
+    records.withdrawn_by_name.clear()
+    leader_records, records.rrsets_by_name = records.rrsets_by_name, {}
+    internet.restart_dnslb()
+    await trio.sleep(TICK_S + 1)
+    assert not internet.messages, "a follower verifies no names"
+    records.rrsets_by_name = leader_records
+    await trio.sleep(10)
+    assert internet.messages
+    internet.change(fix)
+    await trio.sleep(2 * TICK_S)
+    assert not internet.messages

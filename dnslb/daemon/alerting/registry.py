@@ -7,7 +7,7 @@ alerts. Each is cleared when its cause goes away.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from dnslb.alerts.follower_view import alerts_to_report, alerts_to_show
@@ -15,6 +15,7 @@ from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
 from dnslb.model.caches import CacheKey
+from dnslb.model.state.notified_incidents import Incident, OpenAlert
 from dnslb.model.views.status import (
     NO_FACTS,
     AlertFacts,
@@ -35,12 +36,19 @@ class ActiveAlerts:
     """The daemon's firing alerts, keyed by kind and subject.
 
     Raising an alert again keeps its start time. ``wall_clock`` reads the wall clock in seconds.
-    ``on_change`` is called whenever an alert fires, changes or resolves.
+    ``on_change`` is called whenever an alert fires, changes or resolves. ``get_incidents`` returns
+    the open incidents.
     """
 
-    def __init__(self, wall_clock: Callable[[], float], on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        wall_clock: Callable[[], float],
+        on_change: Callable[[], None],
+        get_incidents: Callable[[], Iterable[Incident]] = tuple,
+    ) -> None:
         self._wall_clock = wall_clock
         self._on_change = on_change
+        self._get_incidents = get_incidents
         self._alerts: dict[AlertKey, StatusAlert] = {}
         self._merge_inputs = CacheKey()
         self._relayed = RelayedAlerts()
@@ -74,6 +82,15 @@ class ActiveAlerts:
         if len(remaining_by_key) != len(self._alerts):
             self._alerts = remaining_by_key
             self._on_change()
+
+    def in_open_incidents(self, kind: Kind) -> Mapping[str, OpenAlert]:
+        return {
+            alert.subject: OpenAlert(alert.severity, incident.since_wall)
+            for incident in self._get_incidents()
+            if not incident.ended_wall
+            for alert in incident.problems
+            if alert.kind == kind
+        }
 
     def set_relayed(self, relayed: RelayedAlerts) -> None:
         """Replace the leader's alerts, which stay apart from this instance's own."""
@@ -147,6 +164,14 @@ class ProviderAlerts:
             if firing_kind == kind and subject in (None, firing_subject):
                 self._firing_keys.remove((kind, firing_subject))
                 self._alerts.clear(kind, self._with_provider(firing_subject))
+
+    def in_open_incidents(self, kind: Kind) -> Mapping[str, OpenAlert]:
+        suffix = self._with_provider("")
+        return {
+            subject.removesuffix(suffix): alert
+            for subject, alert in self._alerts.in_open_incidents(kind).items()
+            if subject.endswith(suffix)
+        }
 
     def clear_all(self) -> None:
         for kind in {kind for kind, _ in self._firing_keys}:

@@ -18,6 +18,11 @@ OriginSign = Literal[Origin, "stale", "none"]
 """What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
 OriginNote = Literal[Origin, "stale", "became-file"]
 """What an agent concludes from a check's recent responses. These values are a wire format."""
+STATIC_FILE_ALERT_S = 86_400.0
+"""If a checked page changes from a dynamic response to a static file, dnslb warns for this long.
+
+After that, it assumes that the site is meant to be static.
+"""
 ORIGIN_HEADERS = (
     "age|etag|last-modified|x-varnish|x-[\\w-]{0,40}cache[\\w-]{0,40}|(?:cf-)?cache-status"
     "|server|via|content-length|content-type"

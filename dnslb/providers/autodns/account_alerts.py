@@ -129,6 +129,7 @@ class AccountMonitor:
         self._http = http
         self._alerts = alerts
         self._clock = clock
+        self._has_read_expiry = False
 
     async def run(self) -> None:
         """Keep the account alerts up to date until cancelled."""
@@ -173,9 +174,23 @@ class AccountMonitor:
             expiry = await fetch_password_expiry(self._http)
         except ProviderError as error:
             log.warning("could not check when the AutoDNS password expires: %s", error)
-            return CHECK_RETRY_S if isinstance(error, ProviderTemporary) else CHECK_INTERVAL_S
+            if not isinstance(error, ProviderTemporary):
+                return CHECK_INTERVAL_S
+            if not self._has_read_expiry:
+                self._continue_reported_expiry()
+            return CHECK_RETRY_S
+        self._has_read_expiry = True
         self._update_expiry_alert(expiry)
         return CHECK_INTERVAL_S
+
+    def _continue_reported_expiry(self) -> None:
+        """Keep an earlier process's alert firing, because a failed check is no renewal."""
+        if reported := self._alerts.in_open_incidents(PASSWORD_KIND).get(SUBJECT):
+            message = (
+                "the AutoDNS password was close to or past its expiry at the last check, and dnslb "
+                "has not been able to check it again"
+            )
+            self._raise_expiry_alert(reported.severity, message)
 
     def _update_expiry_alert(self, expiry: PasswordExpiry) -> None:
         now_wall = self._clock.now().wall
@@ -183,10 +198,13 @@ class AccountMonitor:
         if severity is None:
             self._alerts.clear(PASSWORD_KIND)
             return
+        self._raise_expiry_alert(severity, expiry.message(now_wall))
+
+    def _raise_expiry_alert(self, severity: Severity, message: str) -> None:
         next_step = (
             f"set a new password at AutoDNS and in autodns-password, then {self._load_step()}"
         )
-        self._alerts.put(severity, PASSWORD_KIND, SUBJECT, expiry.message(now_wall), next_step)
+        self._alerts.put(severity, PASSWORD_KIND, SUBJECT, message, next_step)
 
     def _load_step(self) -> str:
         """Return what makes this process use a new password."""

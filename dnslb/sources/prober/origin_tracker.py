@@ -10,13 +10,8 @@ from dataclasses import dataclass
 
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.response_origin import OriginNote, OriginSign
+from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, OriginNote, OriginSign
 
-STATIC_FILE_ALERT_S = 86_400.0
-"""If a checked page changes from a dynamic response to a static file, dnslb warns for this long.
-
-After that, it assumes that the site is meant to be static.
-"""
 SAMPLE_INTERVAL_S = 4.5
 """While a check's responses keep coming from the same kind of source, only one is examined per this
 many seconds, or every fifth if the interval is below 1 s.

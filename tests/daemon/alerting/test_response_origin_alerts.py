@@ -9,8 +9,10 @@ from dnslb.model.balancers.auto_checks import checks_before_detection, template_
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, OriginNote
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.votes.health import DOWN, UP, Report
+from tests.providers.alert_recorder import AlertRecorder
 
 MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="example.org"),), (0,))
 
@@ -19,6 +21,9 @@ class FakeAlerts(dict[str, str]):
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
         assert severity == ("warning" if kind.startswith("response-") else "info")
         self[kind] = sentence
+
+    def in_open_incidents(self, kind: str) -> dict[str, OpenAlert]:
+        return {}
 
     def clear(self, kind: str) -> None:
         self.pop(kind, None)
@@ -87,3 +92,34 @@ def test_no_warning_while_another_check_reaches_the_application(
     stale_report = Report("a", monitors, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
     ResponseOriginAlerter(alerts).add_report(stale_report, ["a"])
     assert bool(alerts) == expects_warning
+
+
+STATIC_KEY = ("response-static", "health checks")
+
+
+@pytest.mark.parametrize("restarted", ["agent", "daemon"])
+@pytest.mark.parametrize(("last_note", "end_wall"), [(None, 0.0), ("file", STATIC_FILE_ALERT_S)])
+def test_static_file_warning_outlasts_a_restart(restarted, last_note, end_wall) -> None:
+    now_wall = 0.0
+    alerts = AlertRecorder()
+    alerter = ResponseOriginAlerter(alerts, lambda: now_wall)
+    alerter.add_report(make_report("a", "became-file"), ["a"])
+    alerts.open_incidents()
+    if restarted == "daemon":
+        alerts.restart()
+        alerter = ResponseOriginAlerter(alerts, lambda: now_wall)
+    alerter.add_report(make_report("a", "file"), ["a"])
+    assert STATIC_KEY in alerts.alerts_by_key
+    now_wall = end_wall
+    alerter.add_report(make_report("a", last_note), ["a"])
+    assert STATIC_KEY not in alerts.alerts_by_key
+
+
+def test_site_that_was_always_static_does_not_prolong_the_warning() -> None:
+    monitors = MonitorList((*MONITORS.monitors, Monitor("http", "192.0.2.2", 80, "/")), (0, 1))
+    alerts = AlertRecorder()
+    alerter = ResponseOriginAlerter(alerts, lambda: 0.0)
+    for origins in ({0: "became-file", 1: "file"}, {1: "file"}):
+        alerter.add_report(Report("a", monitors, bytes([UP, UP]), 0.0, 0.0, origins=origins), ["a"])
+        alerts.open_incidents()
+    assert STATIC_KEY not in alerts.alerts_by_key

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import trio
 
-from dnslb.errors import ProviderRefusal
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.autodns.account_alerts import (
@@ -30,6 +32,10 @@ class FakeAlerts:
 
     def __init__(self) -> None:
         self.alerts_by_kind: dict[str, tuple[Severity, str, str]] = {}
+        self.open_alerts: dict[str, OpenAlert] = {}
+
+    def in_open_incidents(self, kind: str) -> dict[str, OpenAlert]:
+        return self.open_alerts
 
     def put(
         self,
@@ -92,6 +98,19 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     await trio.sleep(23 * DAY_S)
     assert alerts.alerts_by_kind["password-expiry"][0] == "critical"
     assert autodns_harness.api.open_session_count == 0
+
+
+async def test_reported_expiry_continues_until_a_check_succeeds(
+    autodns_harness: AutoDnsHarness, alerts: FakeAlerts
+) -> None:
+    alerts.open_alerts = {"autodns": OpenAlert("critical", 0.0)}
+    fetch = "dnslb.providers.autodns.account_alerts.fetch_password_expiry"
+    with patch(fetch, side_effect=ProviderTemporary("no response")):
+        await trio.sleep(FIRST_CHECK_DELAY_S + 5)
+    assert alerts.alerts_by_kind["password-expiry"][0] == "critical"
+    set_password_expiry(autodns_harness, 365)
+    await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_DELAY_S + 5)
+    assert alerts.alerts_by_kind == {}
 
 
 async def test_password_expiry_is_rechecked_after_reload(
