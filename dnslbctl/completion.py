@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
+from dnslb.api.server_names import group_by_server
 from dnslb.api.shell_completion import FILES, SHELLS
 from dnslbctl import cli
 from dnslbctl.client import Reply
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 from dnslbctl.text.output import sanitize
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
 
 Get = Callable[[str], Reply]
 
@@ -124,8 +129,11 @@ def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Ma
         return {FILES: ""}
     if len(cmdline.arguments) >= spec.args_max:
         return _option_candidates(cmdline.options, "--")
-    help_by_candidate = candidates_of_kind(spec.completion, api_get)
-    if word[:1].isdigit() and spec.completion in ("endpoints", "names"):
+    kind = "servers" if "--withdrawals" in cmdline.option_values else spec.completion
+    help_by_candidate = candidates_of_kind(kind, api_get)
+    if "SERVER" in spec.arguments:
+        help_by_candidate |= candidates_of_kind("servers", api_get)
+    if word[:1].isdigit() and kind in ("endpoints", "names", "servers"):
         help_by_candidate |= candidates_of_kind("addresses", api_get)
     return {name: text for name, text in help_by_candidate.items() if name not in cmdline.arguments}
 
@@ -164,7 +172,26 @@ def candidates_of_kind(kind: str, api_get: Get) -> dict[str, str]:
 def _endpoint_candidates(api_get: Get) -> dict[str, str]:
     endpoints = api_get("/endpoints").value
     site_candidates = {f"site:{e['site']}": "" for e in endpoints if e.get("site")}
-    return site_candidates | {e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints}
+    checks = {e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints}
+    return site_candidates | _server_candidates(endpoints) | checks
+
+
+def _server_candidates(endpoints: Sequence[messages.Endpoint]) -> dict[str, str]:
+    servers = {e["address"]: e["server_name"] for e in endpoints if "server_name" in e}
+    return {name: ", ".join(group) for name, group in group_by_server(servers, servers).items()}
+
+
+def _overridden_candidates(api_get: Get) -> dict[str, str]:
+    """Return the subjects of drains and forces, and their named servers."""
+    endpoints = api_get("/endpoints").value
+    servers = _server_candidates([e for e in endpoints if e["override"]])
+    return servers | {
+        override["subject"].removesuffix(
+            "."
+        ): f"{OVERRIDE_LABELS[override['kind']]}: {override['reason']}"
+        for override in api_get("/overrides").value
+        if override["kind"] in OVERRIDE_LABELS
+    }
 
 
 _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
@@ -178,11 +205,8 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
         {e["lb"]: "name" for e in api_get("/endpoints").value}
         | {zone["name"]: "zone" for zone in api_get("/status").value["zones"]}
     ),
-    "overridden": lambda api_get: {
-        override["subject"]: f"{OVERRIDE_LABELS[override['kind']]}: {override['reason']}"
-        for override in api_get("/overrides").value
-        if override["kind"] in OVERRIDE_LABELS
-    },
+    "servers": lambda api_get: _server_candidates(api_get("/endpoints").value),
+    "overridden": _overridden_candidates,
     "held": lambda api_get: {
         change["id"]: f"{change['name']} {summarize_address_diff(change)}"
         for change in api_get("/changes").value

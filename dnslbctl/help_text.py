@@ -23,7 +23,7 @@ COMMAND_GROUPS = (
     ("other", ("reload", "raft", "config", "pki", "completion")),
 )
 FOOTER_LINES = (
-    "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a site (site:fra).",
+    "ENDPOINT is a server (web1), 192.0.2.1[:80], tcp://192.0.2.1:80 or site:fra.",
     f"{PROGRAM} COMMAND --help describes a command, with examples.",
     "dnslb --help shows where the manual (docs/) is installed.",
     "exit codes: 0 success, 1 refused or failed, 2 usage error, 3 daemon unreachable,",

@@ -6,7 +6,7 @@ own, because dnslb never guesses which addresses share a machine.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from operator import countOf
 from types import MappingProxyType
 from typing import Literal
@@ -72,3 +72,28 @@ def family_of(addresses: Iterable[str]) -> str:
     """Return "IPv4" or "IPv6" if all these addresses of named servers have it; otherwise ""."""
     families = {"IPv6" if ":" in address else "IPv4" for address in addresses}
     return families.pop() if len(families) == 1 else ""
+
+
+def may_be_server_name(text: str) -> bool:
+    """Return whether a command's argument is a single label, unlike an address, URL or site."""
+    label = text.strip().removesuffix(".")
+    return label[:1].isalpha() and label.replace("-", "").isalnum()
+
+
+def explain_unknown_server(
+    text: str, servers_by_group: Mapping[str, Sequence[str]], file: str = "the configuration"
+) -> str:
+    """Explain why an argument selects no server in ``file``; "" if it cannot be meant as one."""
+    if not may_be_server_name(text):
+        return ""
+    name = text.strip().removesuffix(".").lower()
+    servers = sorted(set[str]().union(*servers_by_group.values()))
+    if name in servers:
+        return f"that server is in {file}, but no selected load balancer has its addresses"
+    if name in servers_by_group:
+        return (
+            f"{name} is a group, so give one of its servers: {join_limited(servers_by_group[name])}"
+        )
+    if servers:
+        return f"the servers in {file} are {join_limited(servers)}"
+    return f"{file} has no [servers] table, so give an address from dnslbctl endpoints"

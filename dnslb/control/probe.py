@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection
 import trio
 
 from dnslb.api import messages
+from dnslb.api.server_names import explain_unknown_server
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.monitor import Monitor
@@ -41,11 +42,13 @@ async def probe_endpoints(
                 )
         await trio.lowlevel.checkpoint()
     if not results:
-        raise CommandRefused(f"no endpoint matches {subject[:200]}; dnslbctl endpoints lists them")
+        hint = explain_unknown_server(subject, status.servers_by_group)
+        hint = hint or "dnslbctl endpoints lists them"
+        raise CommandRefused(f"no endpoint matches {subject[:200]}; {hint}")
     if len(results) > CHECKS_MAX:
         raise CommandRefused(
             f"{subject} has {len(results)} different checks, and the limit is {CHECKS_MAX}; "
-            "give one address, and select one of its names with --lb"
+            "give one server or address, and select one of its names with --lb"
         )
 
     async def run(monitor: Monitor) -> None:

@@ -144,6 +144,8 @@ def status_message(
     }
     if not message["names_awaiting_checks"]:
         del message["names_awaiting_checks"]
+    if groups := status.servers_by_group:
+        message["server_groups"] = {group: list(servers) for group, servers in groups.items()}
     if removed_count := len(removed_addresses(status)):
         message["removed_addresses"] = removed_count
     if rising_count := sum(view.only_awaits_up_after for view in unhealthy_lbs):

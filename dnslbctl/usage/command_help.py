@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-_PARTIAL_NAME_HELP = "NAME can be a load balancer's full name or any unique part of it."
+_PARTIAL_NAME_HELP = (
+    "NAME can be a load balancer's full name or any unique part of it. SERVER is a name from "
+    "[servers], or an address."
+)
 _ENDPOINT = (
-    "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a whole site (site:fra). The "
+    "ENDPOINT is a named server (web1), 192.0.2.1, 192.0.2.1:80, tcp://192.0.2.1:80 or a whole "
+    "site (site:fra). The "
     "command applies to all endpoints that match, unless --lb selects one load balancer. On a "
     "terminal, it asks for confirmation if an address has several matches."
 )
@@ -86,7 +90,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
             "one endpoint up; time with unknown health or while drained (MAINT.) is excluded. "
             "TIME TO WITHDRAW is the median and the maximum time from an endpoint being marked "
-            "down until the provider accepted its withdrawal. An ADDRESS or --by server reports on "
+            "down until the provider accepted its withdrawal. A SERVER or --by server reports on "
             "servers, worst first: PARTLY is the time when only some of their checks failed. "
             f"{_PARTIAL_NAME_HELP}"
         ),

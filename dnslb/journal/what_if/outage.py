@@ -6,6 +6,7 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from dnslb.api.server_names import explain_unknown_server
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.errors import InvalidValue
 from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
@@ -114,12 +115,14 @@ def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _Fa
             failed_subjects.agents.add(agent)
             continue
         selector = normalize_selector(subject)
-        monitors = {e.monitor.id: e.monitor for e in endpoints if e.matches_selector(selector)}
+        selected = (endpoint for lb in settings.loadbalancers for endpoint in lb.select(selector))
+        monitors = {endpoint.monitor.id: endpoint.monitor for endpoint in selected}
         if not monitors and (site := site_in(selector)) is not None:
             sites = sorted({endpoint.site for endpoint in endpoints if endpoint.site})
             raise InvalidValue(f"unknown site {site}; {_describe_choices(sites)}")
         if not monitors:
-            raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
+            hint = explain_unknown_server(subject, settings.servers_by_group)
+            raise InvalidValue(f"unknown endpoint {subject}; {hint or 'see dnslbctl endpoints'}")
         failed_subjects.monitors_by_id.update(monitors)
     return failed_subjects
 

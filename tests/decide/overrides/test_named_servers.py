@@ -1,0 +1,104 @@
+"""An override of a named server follows the machine through renumbering and retirement."""
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from tests.decide.controller_sim import make_balancer, make_endpoint
+from tests.decide.overrides.harness import (
+    API,
+    WWW,
+    reload,
+    restart,
+    restart_after_older_leader,
+    settle,
+    start,
+)
+
+WEB1 = ("192.0.2.1", "2001:db8::1")
+WEB2 = ("192.0.2.2", "2001:db8::2")
+NEW = ("192.0.2.9", "2001:db8::9")
+
+
+def named(name, **addresses_by_server):
+    pairs = tuple(
+        (a, server) for server, addresses in addresses_by_server.items() for a in addresses
+    )
+    urls = (f"tcp://[{a}]:80" if ":" in a else f"tcp://{a}:80" for a, _ in pairs)
+    return replace(make_balancer(name, *urls), server_names=pairs)
+
+
+BOTH = named(WWW, web1=WEB1, web2=WEB2)
+
+
+def published(sim, name=WWW):
+    return {*sim.dns(name), *sim.dns(name, "AAAA")}
+
+
+@pytest.fixture
+def drained():
+    sim = start(BOTH)
+    assert sim.command("drain", "web1").addresses == WEB1
+    assert published(sim) == {*WEB2}
+    return sim
+
+
+def test_drain_is_refused_as_a_whole():
+    sim = start(BOTH, named(API, web1=WEB1))
+    assert not sim.command("drain", "web1", insist=True).ok
+    assert not sim.state.operator.overrides
+
+
+def test_drain_of_an_address_leaves_the_servers_other_address():
+    sim = start(BOTH)
+    assert sim.command("drain", WEB1[1]).ok
+    assert published(sim) == {WEB1[0], *WEB2}
+
+
+@pytest.mark.parametrize("apply", [reload, restart])
+def test_drain_covers_later_addresses_and_names(drained, apply):
+    sim = apply(drained, *(named(name, web1=NEW, web2=WEB2) for name in (WWW, API)))
+    assert published(sim) == published(sim, API) == {*WEB2}
+    assert sim.command("clear", "web1").ok
+    assert published(settle(sim), API) == {*NEW, *WEB2}
+    assert not sim.state.operator.overrides
+
+
+def test_new_address_of_a_drained_server_is_a_last_resort(drained):
+    reload(drained, named(WWW, web1=NEW, web2=WEB2))
+    assert published(settle(drained, *WEB2)) == {*NEW}
+
+
+def test_retired_server_is_cleared_by_its_former_name(drained):
+    assert reload(drained, named(WWW, web2=WEB2)).command("clear", "web1").ok
+    assert not drained.state.operator.overrides
+
+
+def test_drains_by_address_survive_the_conversion_and_are_cleared_by_name():
+    sim = start(replace(BOTH, server_names=()))
+    assert all(sim.command("drain", address).ok for address in WEB1)
+    assert published(reload(sim, BOTH)) == {*WEB2}
+    assert sim.command("clear", "web1").ok
+    assert not sim.state.operator.overrides
+
+
+@pytest.mark.parametrize("apply", [restart, restart_after_older_leader])
+def test_leader_without_the_names_keeps_the_drain_and_points_to_its_file(drained, apply):
+    sim = apply(drained, replace(BOTH, server_names=()))
+    assert published(sim) == {*WEB2}
+    assert "configuration has no [servers] table" in sim.command("drain", "web2").sentence
+
+
+def test_drain_outlasts_a_start_with_an_invalid_group(drained):
+    sim = restart(drained, LoadBalancer(WWW, (), fault="configuration error"))
+    assert published(reload(sim, named(WWW, web1=NEW, web2=WEB2))) == {*WEB2}
+
+
+def test_drain_covers_a_discovered_address(drained):
+    source = EndpointSource("pool.example.net", (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),))
+    reload(drained, BOTH, replace(BOTH, name=API, endpoints=(), sources=(source,)))
+    drained.feed(EndpointsDiscovered({source.place: tuple(map(Target, WEB1 + WEB2))}))
+    assert published(settle(drained), API) == {*WEB2}
