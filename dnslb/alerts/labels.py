@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.model.operator_commands import subject_address
 from dnslb.model.views.status import NO_FACTS, OUTAGE, Status, StatusAlert
 
 
@@ -21,6 +24,20 @@ def label_of(alert: StatusAlert, lb: str | None = None) -> str:
     elif facts.shown_subject not in ("", subject):
         subject = f"{subject} for {facts.shown_subject}" if facts.held_ids else facts.shown_subject
     return alert_label(alert.kind, alert.severity, subject)
+
+
+def named_addresses(alerts: Iterable[StatusAlert], status: Status) -> dict[str, str]:
+    """Return the addresses of named servers that the alerts are about, with their names."""
+    addresses: set[str] = set()
+    for alert in alerts:
+        facts = alert.facts or NO_FACTS
+        if alert.kind in (OUTAGE, Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.DEGRADED):
+            names = facts.affected_names or facts.names or [alert.subject]
+            views = filter(None, map(status.loadbalancers.get, names))
+            addresses.update(down.address for view in views for down in view.down_addresses)
+        else:
+            addresses.update(facts.failed, [subject_address(alert.subject)])
+    return {a: name for a, name in status.server_by_address.items() if a in addresses}
 
 
 def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:

@@ -166,6 +166,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "worsened": False,
         "ended": None,
         "duration_seconds": None,
+        "server_names": {},
         "impact": "",
         "text": "critical: all endpoints down (www) [fra-1]\n  www is down: a & b\n"
         "  next: dnslbctl why www\n  kind: all-down",

@@ -88,12 +88,7 @@ def override_alerts(
 ) -> list[StatusAlert]:
     """Return alerts for the overrides that expire soon or may be forgotten."""
     alerts = []
-    # A short override gets no warning, not even between its expiry and its removal.
-    due = (
-        o
-        for o in operator_state.all_overrides
-        if now.wall >= _warning_time_wall(o) != o.expires_wall
-    )
+    due = (override for override in operator_state.all_overrides if _needs_warning(override, now))
     for subject, override in dict.fromkeys(_by_server_name(due, settings)):
         scope_label = f" in {override.lb}" if override.lb else ""
         display_name = settings.display_name(override.lb, override.endpoint)
@@ -112,6 +107,12 @@ def override_alerts(
             next_step = f"to extend the override, run {command}"
         alerts.append(StatusAlert.new("warning", kind, subject, text, next_step, facts))
     return alerts
+
+
+def _needs_warning(override: Override, now: Now) -> bool:
+    warning_wall = _warning_time_wall(override)
+    # A short override gets no warning, not even between its expiry and its removal.
+    return now.wall >= warning_wall and warning_wall != override.expires_wall
 
 
 def _by_server_name(
