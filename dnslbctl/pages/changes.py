@@ -69,6 +69,9 @@ def summarize_server_diff(
     additions = [address for _, added, _ in diffs for address in added]
     if server_by_address.keys().isdisjoint(removals + additions):
         return summarize_address_diff(changes[0], shown_max)
+    if len(changes) == 1:  # Its row shows the record type, so the other family does not count.
+        values = {*changes[0]["before"], *changes[0]["after"]}
+        server_by_address = {a: server_by_address[a] for a in values if a in server_by_address}
     parts = [
         sign + label
         for sign, addresses in (("-", removals), ("+", additions))

@@ -9,7 +9,7 @@ from dnslb.api.codec import to_time
 from dnslb.control.history.availability import HealthRecord
 from dnslb.control.history.events import event_filter
 from dnslb.control.history.incidents import IncidentQueries, collect_incidents
-from dnslb.control.history.server_availability import server_availability
+from dnslb.control.history.server_availability import add_server_names, server_availability
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.views.status import LogEntry, OpenIncident
 from dnslbctl.pages.availability import to_csv
@@ -50,6 +50,25 @@ def test_csv_has_only_plain_values():
     header, line = to_csv(rows).splitlines()
     assert header.startswith("address,names,available,")
     assert line.count(",") == header.count(",")
+
+
+def test_named_server_has_one_outage_while_both_of_its_addresses_are_down():
+    names = dict.fromkeys((ADDRESS, "2001:db8::1"), "web1")
+    records = [
+        record("a", (0, "up"), (10, "down"), (50, "up")),
+        record("a", (0, "up"), (20, "down"), (50, "up"), address="2001:db8::1"),
+    ]
+    (row,) = server_availability(records, 100, [ADDRESS], names)
+    assert (row["partly_down_seconds"], row["down_seconds"]) == (10, 30)
+    assert [failure.server for failure in routine_failures([row], [])] == ["web1"]
+
+
+def test_csv_ends_with_the_server_name_even_if_the_first_row_has_none():
+    records = [record("a", (0, "up"), address=address) for address in (ADDRESS, "192.0.2.2")]
+    rows = server_availability(records, 100)
+    add_server_names(rows, {"192.0.2.2": "web2"})
+    last_cells = [line.rpartition(",")[2] for line in to_csv(rows).splitlines()]
+    assert last_cells == ["server_name", "", "web2"]
 
 
 def test_failure_while_drained_is_maintenance():

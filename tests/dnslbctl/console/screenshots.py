@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import os
 import re
 import subprocess
@@ -36,12 +35,21 @@ from tests.system.servers.named import Named, NamedZone
 from tests.system.servers.web_servers import WebServers
 
 DIRECTORY = Path(__file__).resolve().parents[3] / "docs" / "console"
-SMALL_SIZE, LARGE_SIZE = (80, 24), (160, 48)
-IPS_BY_NAME = {
-    f"{name}.example.org": [f"127.0.{network}.{i}" for i in range(1, ip_count + 1)]
-    for name, network, ip_count in (("api", 2, 3), ("shop", 3, 4), ("www", 4, 3))
+SMALL_SIZE, LARGE_SIZE = (80, 24), (160, 45)
+HOSTS_BY_GROUP = {
+    "web": {"web1": 1, "web2": 2, "web3": 3},
+    "shop": {"shop1": 11, "shop2": 12, "shop3": 13, "shop4": 14},
 }
-ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
+"""The servers of each group, each with the last part of its addresses."""
+GROUP_BY_NAME = {
+    **{f"{name}.example.org": "web" for name in ("api", "blog", "docs", "login", "static", "www")},
+    "shop.example.org": "shop",
+}
+LOOPBACK_BY_SERVER = {
+    server: f"127.0.2.{host}" for hosts in HOSTS_BY_GROUP.values() for server, host in hosts.items()
+}
+ADDRESSES = [*LOOPBACK_BY_SERVER.values()]
+A_RECORD_COUNT = sum(len(HOSTS_BY_GROUP[group]) for group in GROUP_BY_NAME.values())
 
 
 @dataclass(frozen=True)
@@ -58,23 +66,23 @@ class ScreenshotSpec:
 
 
 SCREENSHOTS = (
-    ScreenshotSpec("all", LARGE_SIZE, ("2",), "s ago"),
+    ScreenshotSpec("all", LARGE_SIZE, ("2",), "addresses  "),
     ScreenshotSpec("now", SMALL_SIZE, (), "x Review"),
-    ScreenshotSpec("endpoints", SMALL_SIZE, ("2",), "in → held"),
+    ScreenshotSpec("endpoints", SMALL_SIZE, ("b",), "in → held"),
     ScreenshotSpec(
         "drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", typed_text="disk swap"
     ),
     ScreenshotSpec(
         "several",
         SMALL_SIZE,
-        ("2", "G", "space", "up", "up", "up", "up", "space", "d"),
+        ("2", "space", "space", "d"),
         "'rack move' --for 2h",
         typed_text="rack move",
     ),
     ScreenshotSpec("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
     ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "default port"),
-    ScreenshotSpec("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
-    ScreenshotSpec("servers", SMALL_SIZE, ("b",), "b By name"),
+    ScreenshotSpec("ascii", SMALL_SIZE, ("b",), "in -> held", use_unicode=False),
+    ScreenshotSpec("servers", SMALL_SIZE, ("2",), "b By name"),
     ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "Note: the journal"),
     ScreenshotSpec("uptime", SMALL_SIZE, ("u",), "The bars run"),
     # This one comes last, because it changes the cluster.
@@ -96,6 +104,24 @@ def normalize_svg(svg: str) -> str:
     return svg.replace("<text ", '<text xml:space="preserve" ')
 
 
+def named_servers_toml(port: int) -> str:
+    """Return servers with documentation addresses, which are checked on loopback."""
+    lines = []
+    for group, hosts in HOSTS_BY_GROUP.items():
+        lines.append(f"[servers.{group}]")
+        for server, host in hosts.items():
+            monitor = f"http://{LOOPBACK_BY_SERVER[server]}:{port}"
+            addresses = [f"192.0.2.{host}"]
+            if group == "web":
+                addresses.append(f"2001:db8::{host}")
+            endpoints = (f'{{ monitor = "{monitor}", address = "{a}" }}' for a in addresses)
+            lines.append(f"{server} = [{', '.join(endpoints)}]")
+    for name, group in GROUP_BY_NAME.items():
+        lines += [f'[lb."{name}"]', f'endpoints = ["{group}"]']
+        lines += ["up-after = 0.2", 'max-withdraw = "50%"']
+    return "\n".join([*lines, ""])
+
+
 @contextmanager
 def cluster_with_incident(directory: Path) -> Iterator[Path]:
     """Run a cluster with one failover and one held change, and yield a member's control socket."""
@@ -104,11 +130,7 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         stack.callback(named.stop)
         servers = WebServers(free_port(), ADDRESSES)
         stack.callback(servers.close, *ADDRESSES)
-        lb_toml = "".join(
-            f'[lb."{name}"]\nup-after = 0.2\nmax-withdraw = "50%"\n'
-            f"endpoints = {json.dumps([f'http://{ip}:{servers.port}' for ip in addresses])}\n"
-            for name, addresses in IPS_BY_NAME.items()
-        )
+        lb_toml = named_servers_toml(servers.port)
         cluster = Cluster(directory, provider_toml=bind_toml(named, directory), lb_toml=lb_toml)
         stack.callback(cluster.close)
         cluster.verify_servers = f"{HOST}:{named.port}"
@@ -120,14 +142,14 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         def all_vote_up(member: str) -> bool:
             endpoints = cluster.client(member).get("/endpoints").value
             votes = [vote["vote"] for endpoint in endpoints for vote in endpoint["votes"].values()]
-            return votes == ["up"] * len(cluster.hosts_by_name) * len(ADDRESSES)
+            return votes == ["up"] * len(cluster.hosts_by_name) * len(endpoints)
 
-        cluster.wait(lambda: sum(map(published_count, IPS_BY_NAME)) == len(ADDRESSES))
+        cluster.wait(lambda: sum(map(published_count, GROUP_BY_NAME)) == A_RECORD_COUNT)
         leader = cluster.leader()
         cluster.wait(lambda: all_vote_up(leader))
-        servers.close("127.0.2.2")
+        servers.close(LOOPBACK_BY_SERVER["web2"])
         cluster.wait(lambda: published_count("api.example.org") == 2)
-        servers.close(*IPS_BY_NAME["shop.example.org"][:3])
+        servers.close(*(LOOPBACK_BY_SERVER[server] for server in ("shop1", "shop2", "shop3")))
         cluster.wait(lambda: cluster.status(leader)["held_changes"] > 0)
         cluster.wait(lambda: bool(cluster.status(leader)["incidents"]))
         time.sleep(BANNER_DELAY_S + 1)  # until the banner reports the failed address

@@ -6,7 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from dnslbctl.console.rows import RowFormatter
+from dnslbctl.console.tables.events import EventTable
 from dnslbctl.console.terminal.styles import DARK_PALETTE, LIGHT_PALETTE, Palette
+from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, DRAIN_OVERRIDE, endpoint_views
@@ -138,3 +141,33 @@ def test_a_theme_is_changed_while_it_runs(daemon: Daemon) -> None:
         assert colour.name == LIGHT_PALETTE.vermilion
 
     run_console(daemon.path, scenario)
+
+
+def test_only_the_focused_pane_highlights_its_row(daemon: Daemon) -> None:
+    daemon.fake_ops.set_status(BUSY_STATUS)
+
+    def highlighted_panes(driver: ConsoleDriver) -> set[str]:
+        return {
+            name
+            for name, pane in driver.console.lists.panes.items()
+            for y in range(pane.rows.size.height)
+            for segment in pane.rows.render_line(y)
+            if segment.style.bgcolor == driver.console.styler.cursor_style().bgcolor
+        }
+
+    async def scenario(driver: ConsoleDriver) -> None:
+        for key, pane in (("2", "endpoints"), ("4", "changes")):
+            await driver.press(key)
+            assert highlighted_panes(driver) == {pane}
+
+    run_console(daemon.path, scenario, size=(160, 45))
+
+
+@pytest.mark.parametrize(("is_delaying", "tone"), [(False, "dim"), (True, "warn")])
+def test_stall_stands_out_only_if_it_delays_withdrawals(is_delaying: bool, tone: str) -> None:
+    model = ViewModel()
+    event = {"seq": 1, "kind": "stall", "message": "stall", "delays_withdrawals": is_delaying}
+    model.events.append(event)
+    table = EventTable(RowFormatter(model, Terminal(width=80, colour=True, unicode=True)))
+    table.lay_out(80)
+    assert table.cells(1)[-1] == ("stall", tone)

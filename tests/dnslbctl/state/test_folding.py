@@ -34,6 +34,16 @@ def test_few_names_are_not_folded():
     assert sizes(fold_events(failures(3))) == [1, 1, 1]
 
 
+def test_both_addresses_of_a_named_server_share_a_line():
+    events = [
+        {**event, "server_name": "web2", "address": address}
+        for address in ("2001:db8::2", "192.0.2.2")
+        for event in failures(4, message=f"web2 ({address}): down")
+    ]
+    (fold,) = fold_events(events)
+    assert fold_message(fold) == "web2 (192.0.2.2, 2001:db8::2): down, in 4 names"
+
+
 def test_each_failure_of_a_flapping_server_has_its_own_line():
     events = [*failures(4), *failures(4, 5, "192.0.2.2: up"), *failures(4, 10)]
     assert [*map(fold_message, fold_events(events))] == [
