@@ -11,6 +11,8 @@ from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.problems import problems_by_key
 from dnslb.alerts.recovery import STARTUP_GRACE_S
 from dnslb.alerts.root_causes import link_to_root_causes
+from dnslb.api.alert_kinds import Kind
+from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.decide.events_and_actions import (
     PublicationChecked,
     SettingsChanged,
@@ -133,3 +135,16 @@ def test_zone_error_is_critical_while_one_name_is_still_configured() -> None:
     keep_first_name(sim)
     break_zones(sim, ZONES[0])
     assert [alert.severity for alert in alerts_of(sim, "zone-error")] == ["critical"]
+
+
+@pytest.mark.parametrize("kind", [Kind.BROKEN_ZONE_FILE, Kind.NOT_LOADED, Kind.OLD_ZONE_SERVED])
+def test_zone_file_error_pages_only_for_a_zone_with_a_configured_name(kind: Kind) -> None:
+    sim = customers(*ZONES[:2], kind="file")
+    keep_first_name(sim)
+    registry = ActiveAlerts(lambda: sim.now.wall, lambda: None)
+    for zone in ZONES[:2]:
+        registry.put("critical", kind, zone, "the file does not load", "fix it")
+    configured, released = (a for a in registry.merge_into(sim.status).attention if a.kind == kind)
+    assert (configured.subject, configured.severity) == (ZONES[0], "critical")
+    assert released.severity == "warning"
+    assert released.next.endswith(f"dnslbctl release {ZONES[1]}")

@@ -14,7 +14,9 @@ from dnslb.alerts.follower_view import alerts_to_report, alerts_to_show
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
+from dnslb.decide.status.alerts.zones import for_released_zone
 from dnslb.model.caches import CacheKey
+from dnslb.model.names import qualify_if_known
 from dnslb.model.state.notified_incidents import Incident, OpenAlert
 from dnslb.model.views.status import (
     NO_FACTS,
@@ -107,7 +109,8 @@ class ActiveAlerts:
 
     def merge_into(self, status: Status) -> Status:
         """Return ``status`` with the daemon's and the leader's alerts, most urgent first."""
-        if self._merge_inputs.update(status.attention, self._alerts, self._relayed):
+        inputs = (status.attention, status.names_by_released_zone, self._alerts, self._relayed)
+        if self._merge_inputs.update(*inputs):
             self._merge_alerts(status)
         return replace(status, attention=self._shown_alerts, own_attention=self._reported_alerts)
 
@@ -119,11 +122,24 @@ class ActiveAlerts:
     def _merge_alerts(self, status: Status) -> None:
         self._controller_keys = {alert.key for alert in status.attention}
         own = list(status.attention)
-        own += (alert for key, alert in self._alerts.items() if key not in self._controller_keys)
+        own += (
+            _limit_severity(alert, status)
+            for key, alert in self._alerts.items()
+            if key not in self._controller_keys
+        )
         shown = alerts_to_show(own, self._relayed)
         reported = alerts_to_report(own, self._relayed)
         self._shown_alerts = _sorted_and_linked(shown, status)
         self._reported_alerts = None if reported == shown else _sorted_and_linked(reported, status)
+
+
+def _limit_severity(alert: StatusAlert, status: Status) -> StatusAlert:
+    """Turn a provider's critical alert about a zone with only released names into a warning."""
+    if alert.severity != "critical" or entry_of(alert.kind).scope != "zone":
+        return alert
+    zone = qualify_if_known(alert.key.zone, alert.key.qualifier, status.zones)
+    released_names = status.names_by_released_zone.get(zone)
+    return for_released_zone(alert, released_names) if released_names else alert
 
 
 def _is_shared(kind: str) -> bool:
