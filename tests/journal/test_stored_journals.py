@@ -34,6 +34,8 @@ def leaves_with_paths(value: object, path: str = "") -> set[tuple[str, object]]:
     """Return each value of a JSON document with its path."""
     if not isinstance(value, dict | list):
         return {(path, value)}
+    if path.endswith("/visits/unseen"):  # A set is stored in any order.
+        value = sorted(value)
     items = value.items() if isinstance(value, dict) else enumerate(value)
     return {leaf for key, child in items for leaf in leaves_with_paths(child, f"{path}/{key}")}
 
