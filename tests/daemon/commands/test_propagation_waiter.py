@@ -579,3 +579,14 @@ async def test_hidden_drain_outlasts_a_short_override(autojump_clock: MockClock,
     async with rig.tracking_drains():
         await trio.sleep(10.5)
         assert await rig.stop_advice() == "safe to stop in 51s"
+
+
+@pytest.mark.parametrize(("owner", "expected_s"), [("web1", 300), ("web2", 60)])
+async def test_removed_address_that_still_has_a_server_delays_only_that_one(
+    autojump_clock: MockClock, owner: str, expected_s: int
+) -> None:
+    rig = WaitRig()
+    rig.renumber()
+    rig.update_status(server_by_address={DRAINED_IP: "web1", FORMER_IP: owner})
+    assert (await rig.wait(subject="web1")).ok
+    assert is_just_after(expected_s)
