@@ -194,7 +194,9 @@ def _update_ignoring_unknown_health(
     _UPDATE(log, unlinked, now, is_ignored)
 
 
-def _restore_without_returns(timers: RecoveryTimers, key: AlertKey, _: int, mono: float) -> None:
+def _restore_without_returns(
+    timers: RecoveryTimers, key: AlertKey, _: int, mono: float, *, has_ended: bool
+) -> None:
     timers._timers[key] = RecoveryTimer(mono)
 
 
