@@ -64,8 +64,7 @@ def drain(site, server, reason, duration="30m"):
     """Drain as the manual does, at the last member, and return when the server may stop."""
     options = "--reason", reason, "--keep-others", "--for", duration, "--wait"
     output = site.ctl("drain", *site.selectors_of(server), *options, member=site.members[-1])
-    if site.has_server_names:
-        assert "safe to stop" in output
+    assert "safe to stop" in output
 
 
 def clear(site, server, reason):
@@ -125,7 +124,8 @@ def renumbering(site, observer, views):
 
 def is_listed_as_in_use(site, server):
     output = site.ctl_on_terminal("servers", member=site.members[-1])
-    return not set(server.addresses).isdisjoint(re.findall(r"[\w.:]+\w", output))
+    lines = [line for line in output.splitlines() if "clients no longer get it" not in line]
+    return any(address in line.split() for line in lines for address in server.addresses)
 
 
 def server_stays_down_after_maintenance(site, observer, views):
