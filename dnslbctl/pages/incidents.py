@@ -15,7 +15,6 @@ from dnslbctl.text.output import (
     age_of,
     clock,
     paragraph,
-    record_value,
     sanitize,
     table,
 )
@@ -53,7 +52,7 @@ def failure_cells(failure: RoutineFailure, now: str) -> list[Span]:
         (duration if failure.ended_at else f"{duration} so far", ""),
         ("-", "dim"),
         ("-", "dim"),
-        (f"{record_value(failure.server)} failed", ""),
+        (f"{sanitize(failure.label)} failed", ""),
     ]
 
 

@@ -26,7 +26,7 @@ from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_r
 from dnslbctl.pages.members import quorum_summary
 from dnslbctl.pages.servers import servers_summary, stop_rows
 from dnslbctl.pages.steering import steering_rows
-from dnslbctl.state.folding import history_cut_at
+from dnslbctl.state.folding import fold_names, history_cut_at
 from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
@@ -577,10 +577,24 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
         up_text = f"{format_up_count(lb['state'], counts['living'])} of {counts['total']}"
         dns_text = "?" if lb["published"] is None else str(len(lb["published"]))
         rows.append((lb["name"], state_cell, up_text, dns_text, lb["frozen"] or lb["sentence"]))
+    lb_counts = status["loadbalancers"]
+    n_extra = lb_counts["total"] - lb_counts["healthy"] - len(rows)
+    if "server_names" in status and terminal.width is not None:
+        rows = [*_fold_equal_rows(rows, terminal)]
     dns_header = "LAST IN DNS" if records_as_of(status) else "IN DNS"
     lines = table(("NAME", "STATE", "UP", dns_header, "REASON"), rows, terminal)
-    lb_counts = status["loadbalancers"]
-    if (n_extra := lb_counts["total"] - lb_counts["healthy"] - len(rows)) > 0:
+    if n_extra > 0:
         verb = "is" if n_extra == 1 else "are"
         lines.append(f"and {count(n_extra, 'more name')} that {verb} not healthy")
     return lines
+
+
+def _fold_equal_rows(
+    rows: Sequence[Sequence[Cell]], terminal: Terminal
+) -> Iterator[Sequence[Cell]]:
+    """Yield one row for the many names that a failed server leaves in the same state."""
+    for fold in fold_names(rows, lambda row: tuple(row[1:]), lambda row: row[0]):
+        name, *cells = fold.items[0]
+        if fold.is_group:
+            name = f"{terminal.symbol('folded')} {fold.count_text('name')}"
+        yield name, *cells

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.codec import from_time
-from dnslb.api.servers import server_id
+from dnslb.api.server_names import group_by_server, server_list
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -21,20 +21,51 @@ class RoutineFailure(NamedTuple):
     server: str
     since: str
     ended_at: str | None
+    label: str
+    """The server, with the addresses that failed unless all did."""
 
 
 def routine_failures(
     servers: Iterable[messages.ServerAvailability], incidents: Sequence[messages.IncidentRecord]
 ) -> list[RoutineFailure]:
     """Return the latest failures with which none of the incidents began, newest first."""
-    failures = [
-        RoutineFailure(server_id(server), outage["since"], outage["ended_at"])
-        for server in servers
-        for outage in server["recent_outages"]
-    ]
+    failures = [*_failures_by_server(servers)]
     failures.sort(key=lambda failure: failure.since, reverse=True)
     others = (f for f in failures if not any(_began_with(incident, f) for incident in incidents))
     return [*islice(others, FAILURES_MAX)]
+
+
+def _failures_by_server(rows: Iterable[messages.ServerAvailability]) -> Iterator[RoutineFailure]:
+    """Yield the outages of the addresses, with the overlapping ones of a server as one failure."""
+    by_address = {row["address"]: row for row in rows}
+    names = {a: row["server_name"] for a, row in by_address.items() if "server_name" in row}
+    for server, addresses in group_by_server(by_address, names).items():
+        outages = [(a, outage) for a in addresses for outage in by_address[a]["recent_outages"]]
+        for group in _overlapping(outages):
+            since = min(outage["since"] for outage in group.values())
+            yield RoutineFailure(
+                server, since, _last_end(group.values()), server_list(group, names)
+            )
+
+
+def _overlapping(
+    outages: Iterable[tuple[str, messages.ServerOutage]],
+) -> list[dict[str, messages.ServerOutage]]:
+    """Group the outages that overlap, with at most one for each address in a group."""
+    groups: list[dict[str, messages.ServerOutage]] = []
+    for address, outage in sorted(outages, key=lambda pair: pair[1]["since"]):
+        if groups and address not in groups[-1]:
+            end = _last_end(groups[-1].values())
+            if end is None or outage["since"] <= end:
+                groups[-1][address] = outage
+                continue
+        groups.append({address: outage})
+    return groups
+
+
+def _last_end(outages: Iterable[messages.ServerOutage]) -> str | None:
+    ends = [outage["ended_at"] for outage in outages]
+    return None if None in ends else max(filter(None, ends))
 
 
 def _began_with(incident: messages.IncidentRecord, failure: RoutineFailure) -> bool:

@@ -60,7 +60,19 @@ def test_named_server_has_one_outage_while_both_of_its_addresses_are_down():
     ]
     (row,) = server_availability(records, 100, [ADDRESS], names)
     assert (row["partly_down_seconds"], row["down_seconds"]) == (10, 30)
-    assert [failure.server for failure in routine_failures([row], [])] == ["web1"]
+
+
+def test_failure_of_a_named_server_is_listed_once_and_so_is_that_of_one_family():
+    records = [
+        record("a", (0, "up"), (10, "down"), (50, "up"), (80, "down")),
+        record("a", (0, "up"), (11, "down"), (52, "up"), address="2001:db8::1"),
+    ]
+    rows = server_availability(records, 100)
+    add_server_names(rows, dict.fromkeys((ADDRESS, "2001:db8::1"), "web1"))
+    assert [(f.label, f.since, f.ended_at) for f in routine_failures(rows, [])] == [
+        (f"web1 ({ADDRESS})", to_time(80), None),
+        ("web1", to_time(10), to_time(52)),
+    ]
 
 
 def test_csv_ends_with_the_server_name_even_if_the_first_row_has_none():
@@ -148,7 +160,7 @@ def test_failure_is_listed_beside_the_incidents_unless_one_describes_it():
     records = [record("a", (0, "up"), (95, "down"), (190, "up"), (500, "down"), (600, "up"))]
     (incident,) = collect_incidents(incident_log((100, [INCIDENT]), (200, [])), ()).value
     failures = routine_failures(server_availability(records, 1000), [incident.record])
-    assert failures == [(ADDRESS, to_time(500), to_time(600))]
+    assert failures == [(ADDRESS, to_time(500), to_time(600), ADDRESS)]
 
 
 @pytest.mark.parametrize(

@@ -159,7 +159,7 @@ def test_number_can_be_part_of_a_name_but_an_address_cannot(
     arguments = ["--socket", str(tmp_path / "s"), "--json", command]
     status = make_status(make_lb_view(name, ep("tcp://192.0.2.1:80")))
     journal = AsyncMock()
-    journal.query_availability.return_value = ([{"lb": name}], "")
+    journal.query_availability.return_value = ([{"lb": name, "address": None}], "")
     journal.query_health.return_value = ([], "")
     with running_daemon(tmp_path / "s", status, history=journal):
         assert main([*arguments, "4711"]) == 0

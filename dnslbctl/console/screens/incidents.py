@@ -79,7 +79,7 @@ class IncidentsScreen(OverlayScreen):
             self._fetched_at = reply.at
             self._show_rows(())
             notes += [[(f"Note: {sanitize(reply.missing)}", "warn")]] if reply.missing else []
-            servers = (await self._fetch("/availability/servers?group=1")).value
+            servers = (await self._fetch("/availability/servers")).value
         except Failed as error:
             subject = "The other failures" if self._fetched_at else "The incidents"
             notes.append([(f"{subject} are unavailable: {sanitize(str(error))}", "bad")])

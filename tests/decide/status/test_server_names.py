@@ -53,6 +53,11 @@ def test_held_withdrawals_are_approved_by_name():
     assert alert.next.endswith("dnslbctl approve --withdrawals web2 web3")
 
 
+def test_explanation_names_the_machine_that_stays_in_dns():
+    view = named_servers(1, *WEB2, min_published=6).status.loadbalancers[FIRST_NAME]
+    assert f"{LABEL} stays in DNS (min-published" in view.sentence
+
+
 def test_pause_names_the_failed_machine_once():
     sim = named_servers(1)
     assert sim.command("pause").ok

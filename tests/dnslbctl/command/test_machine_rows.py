@@ -46,6 +46,7 @@ def test_failed_machine_is_one_row_and_counts_once(serve, cli):
     rows = [line.split()[:3] for line in lines_of(cli, "servers")[1:]]
     assert rows == [["web2", "✗", "down"], ["web1", "✓", "up"], ["web3", "✓", "up"]]
     assert "servers 3 total, 1 down (web2)" in lines_of(cli, "status")
+    assert lines_of(cli, "status")[-1].startswith("▸ 6 names ▲ degraded")
     assert sum("6 names -web2 " in line for line in lines_of(cli, "changes", "--all")) == 1
 
 
