@@ -14,6 +14,7 @@ import re
 import signal
 import subprocess
 import termios
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
@@ -49,6 +50,8 @@ from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.waiting import wait_for
 
 CLIENT_IPV4 = "198.51.100.1"
+POLL_PAUSE_S = 0.5
+"""Waits are long here, and a zone transfer or dnslbctl in a tight loop would starve dnslb."""
 
 
 class Receiver:
@@ -340,7 +343,13 @@ class ReferenceInstallation:
         return match and match[1]
 
     def wait(self, condition: Callable[[], object], timeout_s: float = WAIT_TIMEOUT_S) -> None:
-        wait_for(lambda: self.members + self.agents, lambda: bool(condition()), timeout_s)
+        def poll() -> bool:
+            if condition():
+                return True
+            time.sleep(POLL_PAUSE_S)
+            return False
+
+        wait_for(lambda: self.members + self.agents, poll, timeout_s)
 
     def wait_until_healthy(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         self.wait(lambda: all(self.headline(m) == "HEALTHY" for m in self.members), timeout_s)

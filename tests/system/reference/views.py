@@ -45,6 +45,7 @@ class Views:
         for _ in poll_attempts(SETTLE_TIMEOUT_S):
             if dict(self._read_receiver())["worst severity"] == severity:
                 break
+            time.sleep(1)
         for _ in poll_attempts():
             if not self._find_disagreements(expected):
                 break
@@ -118,7 +119,8 @@ class Views:
             elif record["logger"] == "dnslb.alerts" and "kind" in fields:
                 alert_by_key[fields["kind"], fields["subject"]] = fields
             elif fields.get("event") == "verdict":
-                address, _, text = record["msg"].partition(": ")
+                label, _, text = record["msg"].partition(": ")
+                address = label.split()[-1].strip("()")  # It follows the server's name, if any.
                 is_down_by_address[address] = text.startswith(("down", "health check failed"))
         firing = [alert for alert in alert_by_key.values() if alert["state"] == "firing"]
         yield f"alerts of {member.name}", _kinds_and_severities(firing)
