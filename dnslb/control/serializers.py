@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -46,6 +46,13 @@ from dnslb.model.votes.availability import AvailabilityStats
 from dnslb.model.votes.health import UNKNOWN, Report
 
 UNHEALTHY_SHOWN_MAX = 20
+_OmittedIfEmpty = Literal[
+    "names_awaiting_checks",
+    "names_awaiting_up_after",
+    "removed_addresses",
+    "server_names",
+    "server_groups",
+]
 OVERRIDES_SHOWN_MAX = 20
 ENDED_DISPLAY_S = 3600.0
 STATE_ORDER = ("down", "unknown", "degraded", "healthy")
@@ -141,17 +148,15 @@ def status_message(
         "flapping": flapping_message(status),
         "incidents": [incident_message(incident) for incident in status.incidents],
         "names_awaiting_checks": sum(view.awaits_page_checks for view in lbs),
+        "names_awaiting_up_after": sum(view.only_awaits_up_after for view in unhealthy_lbs),
+        "removed_addresses": len(removed_addresses(status)),
+        "server_names": dict(status.server_by_address),
+        "server_groups": {group: list(names) for group, names in status.servers_by_group.items()},
     }
-    if not message["names_awaiting_checks"]:
-        del message["names_awaiting_checks"]
-    if groups := status.servers_by_group:
-        message["server_groups"] = {group: list(servers) for group, servers in groups.items()}
-    if removed_count := len(removed_addresses(status)):
-        message["removed_addresses"] = removed_count
-    if rising_count := sum(view.only_awaits_up_after for view in unhealthy_lbs):
-        message["names_awaiting_up_after"] = rising_count
-    if status.server_by_address:
-        message["server_names"] = dict(status.server_by_address)
+    key: _OmittedIfEmpty
+    for key in get_args(_OmittedIfEmpty):
+        if not message[key]:
+            del message[key]
     return message
 
 
