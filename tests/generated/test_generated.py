@@ -19,7 +19,7 @@ from tests.generated.blind_spots import BlindSpots
 from tests.generated.disturbances import Disturbances
 from tests.generated.generator import generate_scenario
 from tests.generated.obstacles import Obstacle
-from tests.generated.scenario import parse_scenario
+from tests.generated.scenario import Name, Scenario, Step, parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
@@ -81,6 +81,15 @@ def assert_scenarios_pass(*arguments: str, module: str = "tests.generated") -> N
 @pytest.mark.parametrize("seed_range", selected_seeds())
 def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
     assert_scenarios_pass(seed_range, "--shrink=1")
+
+
+@pytest.mark.slow
+def test_dual_stack_machine_is_drained_by_name():
+    """Few seeds wait for the drain of a machine with two addresses."""
+    names = (Name("a", (1, 2, 3, 4), ttl=5), Name("b", (1, 2, 3, 4), source="file", ttl=5))
+    actions = ("override", "drain_wait", "await_drain", "edit_check", "clear")
+    steps = tuple(Step(action, 1, "a.example.org", "drain") for action in actions)
+    assert_scenarios_pass(repr(Scenario(2, names, steps, ipv6=(2, 4), names_servers=True)))
 
 
 @pytest.mark.slow

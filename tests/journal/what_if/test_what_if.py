@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import logging
+from dataclasses import replace
 
 import pytest
 
 from dnslb.cli.history import replay, simulate
 from dnslb.cli.zones import plan
 from dnslb.decide.controller import Controller
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import DnslbError
 from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
@@ -113,6 +115,18 @@ def test_simulated_outage_shows_withdrawals_and_held_changes(run_command) -> Non
     exit_code, text = run_command(simulate, *down_args)
     assert text.count("would be withdrawn") == 3
     assert text.count("\nheld for approval  ") == 1
+
+
+@pytest.mark.slow
+def test_simulate_takes_a_named_server_but_not_its_group(sim, run_command) -> None:
+    pairs = (("192.0.2.11", "web1"), ("192.0.2.21", "web1"))
+    lbs = (replace(lb, server_names=pairs) for lb in sim.settings.loadbalancers)
+    sim.feed(SettingsChanged(settings(*lbs, servers_by_group={"web": ("web1",)})))
+    sim.wait(5)
+    exit_code, text = run_command(simulate, "--down", "web1")
+    assert (exit_code, text.count("would be withdrawn")) == (2, 2)
+    with pytest.raises(DnslbError, match="web is a group"):
+        run_command(simulate, "--down", "web")
 
 
 class RapidWakeController(Controller):

@@ -164,6 +164,8 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     result = daemon_harness.ctl("reload")
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout.startswith("the configuration was reloaded: 1 load balancer")
+    assert "servers removed: 192.0.2.2\nnames: 1 changed\n" in result.stdout
+    assert "removed" not in daemon_harness.ctl("reload").stdout
     daemon_harness.wait_octets("1")
     removed_endpoint.down()
 
