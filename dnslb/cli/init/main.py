@@ -93,7 +93,8 @@ def run(argv: Sequence[str]) -> int:
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     receivers = read_notify_arguments(arguments[INIT_NOTIFY_FLAG])
-    server_by_address = run_async(partial(resolve_servers, arguments[INIT_SERVER_FLAG]))
+    hosts = arguments[INIT_SERVER_FLAG]
+    server_by_address = run_async(partial(resolve_servers, hosts))
     surveys, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
         surveys = list(map(prompt_for_addresses, surveys))
