@@ -7,27 +7,25 @@ it could damage, and before shortening the text, because half a secret is not re
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
-from html import escape
-from urllib.parse import quote, quote_plus, unquote
+from urllib.parse import unquote
+
+from dnslb.model.escapes import Span, decodings, find_in_decodings
 
 REDACTED = "***"
+TEXT_LENGTH_MAX = 32_768
+"""More than any message quotes. Decoding a reply of many megabytes would delay failovers."""
 _DISTINCTIVE_LENGTH_MIN = 8
 """A shorter part of a secret could also occur within an ordinary word."""
 _ENCODED_LENGTH_MIN = 4
 _URL_SAFE_TABLE = str.maketrans("+/", "-_")
 _URL_WORD = re.compile(r"[^\W_]{3,}")
 _TERM = re.compile(r"""[^\s"'(),<>]+""")
-_HTML_SAFE_JSON_TABLES = (
-    {ord(char): f"\\u{ord(char):04x}" for char in "<>&"},  # Go
-    {ord(char): f"\\u{ord(char):04x}" for char in "<>&='"},  # Gson
-    {ord(char): f"\\u{ord(char):04X}" for char in "<>&+'`"},  # .NET
-)
+_CUT_ESCAPE_LENGTH_MAX = 16
 
 
 class Scrubber:
@@ -52,24 +50,59 @@ class Scrubber:
         return set(_URL_WORD.findall(f"{text} {unquote(text)}"))
 
     @cached_property
-    def _patterns(self) -> list[str]:
+    def _patterns(self) -> set[str]:
         secrets = set(self._secrets).union(*map(login_secrets, self._urls))
         secrets.update(word for word in self._url_words if len(word) >= _DISTINCTIVE_LENGTH_MIN)
         encodings = {form for secret in secrets if secret for form in _encoded_forms(secret)}
-        # Replace the longest first, because one secret may contain another.
-        return sorted(encodings, key=lambda encoding: (-len(encoding), encoding))
+        # A part of a secret that looks like an escape is decoded with the rest of the reply.
+        return {pattern for encoding in encodings for pattern in decodings(encoding)}
 
     def __call__(self, text: str, *, is_cut: bool = False) -> str:
-        """Return ``text`` with all secrets redacted.
+        """Return ``text`` with all secrets redacted. It may be cut at `TEXT_LENGTH_MAX`.
 
         Set ``is_cut`` if the start of the text was truncated, so that it may begin in the middle of
         a secret.
         """
-        if is_cut:
-            text = text[self._leading_secret_length(text) :]
-        for secret in self._patterns:
-            text = text.replace(secret, REDACTED)
+        if self._patterns:
+            text = REDACTED.join(self._public_parts(text, is_cut=is_cut))
         return self._mask_url_terms(text) if self._urls else text
+
+    def _public_parts(self, text: str, *, is_cut: bool) -> Iterator[str]:
+        """Yield the texts around the secrets. Secrets that overlap count as one."""
+        text = text[: 2 * TEXT_LENGTH_MAX]  # A secret may begin before the limit, and end after it.
+        position = 0
+        if is_cut:
+            spans = find_in_decodings(text, self._find_cut_secrets)
+            position = max((end for _, end in spans), default=0)
+        for start, end in find_in_decodings(text, self._find_secrets):
+            if start >= TEXT_LENGTH_MAX:
+                break
+            if start >= position:
+                yield text[position:start]
+            position = max(position, end)
+        yield text[position:TEXT_LENGTH_MAX]
+
+    def _find_secrets(self, text: str) -> Iterator[Span]:
+        for pattern in self._patterns:
+            end = 0
+            while (start := text.find(pattern, end)) >= 0:
+                end = start + len(pattern)
+                yield start, end
+
+    def _find_cut_secrets(self, text: str) -> Iterator[Span]:
+        """Find the end of a secret at the start of ``text``, or after the rest of a cut escape."""
+        first_word = text[:_CUT_ESCAPE_LENGTH_MAX].partition(" ")[0]
+        for start in range(len(first_word) + 1):
+            length_min = _ENCODED_LENGTH_MIN if start else 1
+            head = text[start : start + length_min]
+            if len(head) < length_min:
+                return
+            for pattern in self._patterns:
+                index = pattern.find(head)
+                while index >= 0 and not text.startswith(pattern[index:], start):
+                    index = pattern.find(head, index + 1)
+                if index >= 0:
+                    yield start, start + len(pattern) - index
 
     def _mask_url_terms(self, text: str) -> str:
         words = {word.lower() for word in self._url_words}
@@ -82,13 +115,6 @@ class Scrubber:
             return REDACTED if has_word or any(part in term for part in fragments) else match[0]
 
         return _TERM.sub(mask, text)
-
-    def _leading_secret_length(self, text: str) -> int:
-        """Return how many characters at the start of ``text`` could be the end of a secret that was
-        cut in half.
-        """
-        lengths = range(min(len(text), max(map(len, self._patterns), default=0)), 0, -1)
-        return next((n for n in lengths if any(s.endswith(text[:n]) for s in self._patterns)), 0)
 
 
 NO_SECRETS = Scrubber()
@@ -119,14 +145,10 @@ def login_secrets(url: str) -> Iterator[str]:
 def _encoded_forms(secret: str) -> Iterator[str]:
     """Yield the forms in which ``secret`` may appear in a text.
 
-    These are the secret itself; its URL, JSON, HTML and `repr` escapes, nested up to two deep; its
-    base64 and hex encodings; its lower case, as in a host name; and the individual lines of a long
-    secret such as a private key.
+    These are the secret itself; its base64 and hex encodings; its lower case, as in a host name;
+    and the individual lines of a long secret such as a private key. Each may also be escaped.
     """
-    base_forms = {secret, *_escaped_forms(secret)}
-    yield from base_forms
-    for encoded_form in base_forms:
-        yield from _escaped_forms(encoded_form)
+    yield secret
     data = secret.encode(errors="surrogatepass")
     if len(data) >= _ENCODED_LENGTH_MIN:
         yield from (data.hex(), data.hex().upper())
@@ -134,21 +156,6 @@ def _encoded_forms(secret: str) -> Iterator[str]:
     if len(secret) >= _DISTINCTIVE_LENGTH_MIN:
         yield secret.lower()
     yield from (line for line in secret.split() if len(line) >= _DISTINCTIVE_LENGTH_MIN)
-
-
-def _escaped_forms(text: str) -> Iterator[str]:
-    data = text.encode(errors="surrogatepass")
-    for url_form in (quote(data, safe=""), quote(data), quote_plus(data)):
-        yield url_form
-        yield re.sub("%..", lambda match: match[0].lower(), url_form)
-    for ascii_only in (True, False):
-        json_form = json.dumps(text, ensure_ascii=ascii_only)[1:-1]
-        yield from (json_form, json_form.replace("/", "\\/"))
-        yield from map(json_form.translate, _HTML_SAFE_JSON_TABLES)
-    yield repr(text)[1:-1]
-    yield repr(data)[2:-1]
-    yield text.replace("\\", "\\\\").replace("'", "\\'")
-    yield escape(text)
 
 
 def _base64_fragments(data: bytes) -> Iterator[str]:
