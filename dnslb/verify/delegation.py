@@ -255,9 +255,20 @@ class DelegationChecker:
             return None
         if await self._view.resolver_knows(zone.name, {key.name for key in zone.records}):
             return None
+        evidence = (
+            f"the name servers of {parent} and this machine's resolver both report that the zone "
+            "does not exist"
+        )
+        if not has_registry:
+            # The name does not tell the operator's own parent zone from a registry such as com.au.
+            return _Finding(
+                f"{parent} no longer delegates {zone.name}: {evidence}",
+                f"restore the NS records of {zone.name} in {parent}; if a registry runs that zone, "
+                "check whether your domain has expired",
+                is_undelegated=True,
+            )
         return _Finding(
-            f"the domain of {zone.name} may have expired: the name servers of {parent} and this "
-            "machine's resolver both report that the zone does not exist",
+            f"the domain of {zone.name} may have expired: {evidence}",
             f"renew the domain at the registrar, or restore the delegation of {zone.name}",
             is_undelegated=True,
         )

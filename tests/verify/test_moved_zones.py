@@ -247,7 +247,7 @@ async def test_subzone_warns_if_its_delegation_disappears(internet, autojump_clo
     internet.remove_delegation()
     await trio.sleep(INTERVAL_S)
     (message,) = internet.messages
-    assert f"{SUBZONE} may have expired: the name servers of {ZONE} and" in message
+    assert f"{ZONE} no longer delegates {SUBZONE}: the name servers of {ZONE} and" in message
 
 
 PARKED = {"delegated_host": "", "denial_rcode": "NOERROR", "resolved_ips": ("192.0.2.99",)}
