@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 NO_DATA_TEXT = "the journal has no data for that period"
+_IPV4_UNKNOWN_S_MIN = 10.0
+"""Less is normal, because the first results of the two families do not arrive together."""
 _TABLE_HEADER = (
     *("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST"),
     *("DOWN", "MAINT.", "UNKNOWN", "TIME TO WITHDRAW"),
@@ -35,7 +37,7 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
         table_rows: list[Sequence[Cell]] = []
         for cells, row in zip(figures, rows, strict=True):
             table_rows.append((*cells, _withdrawal_cell(row, withdrawal_label)))
-            if row.get("ipv4_outages"):
+            if _needs_ipv4_row(row):
                 table_rows.append(_ipv4_cells(row))
         return table(
             _TABLE_HEADER,
@@ -70,12 +72,18 @@ def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]
     )
 
 
+def _needs_ipv4_row(row: messages.Availability) -> bool:
+    """Return whether IPv4 has been down, or unknown for longer than the name's own row shows."""
+    extra_unknown_s = (row.get("ipv4_unknown_seconds") or 0.0) - row["unknown_seconds"]
+    return bool(row.get("ipv4_outages")) or extra_unknown_s >= _IPV4_UNKNOWN_S_MIN
+
+
 def _ipv4_cells(row: messages.Availability) -> Sequence[Cell]:
-    """Return the extra row of a dual-stack name that has been without a working IPv4 address."""
+    """Return the extra row with the IPv4 figures of a dual-stack name."""
     return (
         "  over IPv4",
         format_percentage(row["ipv4_available"]),
-        (str(row["ipv4_outages"]), "warn"),
+        (str(row["ipv4_outages"]), "warn" if row["ipv4_outages"] else ""),
         duration_cell(row["ipv4_longest_outage_seconds"] or 0.0),
         duration_cell(row["ipv4_down_seconds"] or 0.0),
         "",

@@ -86,3 +86,19 @@ async def test_outage_that_only_another_member_recorded_counts(tmp_path: Path) -
     queries = HistoryQueries(JournalArchive(tmp_path / "own"), query_peer)
     rows, _ = await queries.query_availability(0, sim.now.wall)
     assert rows[0]["ipv4_down_seconds"] == 15
+
+
+@pytest.mark.parametrize(
+    ("unknown", "duration_s", "cells"),
+    [([PRIMARY_V4], 30, ["33s"]), ([PRIMARY_V4], 2, []), ([PRIMARY_V6], 30, []), (PRIMARY, 30, [])],
+)
+async def test_time_in_which_only_ipv4_was_unknown_gets_the_row(
+    tmp_path: Path, unknown: list[str], duration_s: float, cells: list[str]
+) -> None:
+    sim = recorded_sim(tmp_path, PRIMARY)
+    sim.vote_all(dict.fromkeys(unknown, "unknown"))
+    sim.wait(duration_s)
+    rows = await report(tmp_path, sim)
+    lines = availability_page(rows, Terminal(width=100, colour=False, unicode=True))
+    # The time includes the 3 s before the first results.
+    assert [line.split()[-1] for line in lines if "over IPv4" in line] == cells
