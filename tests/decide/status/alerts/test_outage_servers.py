@@ -7,6 +7,7 @@ import pytest
 from dnslb.api.text import first_sentence
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer
+from tests.decide.dual_stack import PRIMARY, STANDBY, healthy_sim, settings_of
 from tests.decide.overrides import harness
 from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
 
@@ -60,3 +61,16 @@ def test_cause_has_the_name_that_is_down_and_only_its_servers(other_count: int) 
     cause = first_sentence(alert.sentence)
     assert cause.startswith(f"{SECOND} is failing, so www.example.org is down")
     assert FIRST not in cause
+
+
+@pytest.mark.parametrize("priorities", [[PRIMARY + STANDBY], [PRIMARY, STANDBY]])
+def test_page_for_lost_ipv4_includes_the_earlier_failures(
+    priorities: list[tuple[str, ...]],
+) -> None:
+    sim = healthy_sim(settings_of(*priorities, names=5, total=1.0))
+    for address in ("192.0.2.1", "192.0.2.2"):
+        sim.vote_all({address: "down"})
+        sim.wait(17)
+    (page,) = (alert.sentence for alert in outages(sim) if alert.severity == "critical")
+    assert "failing: 192.0.2.1 and 192.0.2.2, so IPv4 clients" in page
+    assert "5 of them are still in DNS as a last resort" in page
