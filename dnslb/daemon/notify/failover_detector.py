@@ -24,6 +24,8 @@ from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 GRACE_S = 60.0
 """How long a server may take to start after its drain has ended."""
+_HANDOVER_S = 60.0
+"""How long a follower keeps a due report, in case the leader fails before it has sent it."""
 
 
 class Move(NamedTuple):
@@ -36,6 +38,8 @@ class Move(NamedTuple):
     """Why it failed. A recovery has this only if no message has reported the failure."""
     replacements: frozenset[str] = frozenset()
     """The addresses that entered DNS with its withdrawal."""
+    was_last_resort: bool = False
+    """Whether it stayed in DNS after its failure, which may therefore be long past."""
 
     @property
     def is_failure(self) -> bool:
@@ -114,17 +118,25 @@ class _NameState:
             withdrawn &= down
         self._forget(recovered)
         self.reported |= withdrawn
-        return [
-            *(Move(a, view.name, "withdrawn", replacements=added) for a in sorted(withdrawn)),
-            *(Move(a, view.name, "recovered") for a in sorted(recovered)),
+        moves = [
+            Move(
+                address,
+                view.name,
+                "withdrawn",
+                replacements=added,
+                was_last_resort=address in self.last_resorts,
+            )
+            for address in sorted(withdrawn)
         ]
+        return moves + [Move(address, view.name, "recovered") for address in sorted(recovered)]
 
-    def take_overdue(self, view: LoadBalancerView, now: Now) -> Iterator[Move]:
+    def take_overdue(self, view: LoadBalancerView, now: Now, *, is_writer: bool) -> Iterator[Move]:
         """Yield the addresses that are down although the grace after their drain has passed."""
         for address, ended_mono in list(self.drain_ended_mono.items()):
             is_down = address in view.down_since and address in _down_addresses(view)
             if is_down and now.mono >= ended_mono + GRACE_S:
-                del self.drain_ended_mono[address]
+                if is_writer or now.mono >= ended_mono + GRACE_S + _HANDOVER_S:
+                    del self.drain_ended_mono[address]
                 self.failed.add(address)
                 self.reported.add(address)
                 yield Move(address, view.name, "down-after-drain")
@@ -183,7 +195,7 @@ class FailoverDetector:
             view = status.loadbalancers[name]
             moves: list[Move] = []
             if status.is_writer or status.has_lasting_leader:  # Otherwise, the next leader reports.
-                moves += state.take_overdue(view, now)
+                moves += state.take_overdue(view, now, is_writer=status.is_writer)
             if name not in changing_names:
                 moves += state.take_settled(view)
             if moves and status.is_writer and not status.dry_run:

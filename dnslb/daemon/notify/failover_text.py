@@ -23,7 +23,8 @@ def server_lines(moves: Sequence[Move], status: Status) -> list[str]:
     lines = []
     if withdrawals := [move for move in moves if move.kind == "withdrawn"]:
         lines.append(
-            f"failover: {_list(_labels(withdrawals, status))} failed{describe_cause(withdrawals)}, "
+            f"failover: {_list(_labels(withdrawals, status))} "
+            f"{failure_verb(withdrawals)}{describe_cause(withdrawals)}, "
             f"{_describe_outcome(withdrawals, status, 'withdrawn from')}; "
             f"{_describe_remainder(withdrawals, status)}"
         )
@@ -52,6 +53,11 @@ def name_lines(moves: Sequence[Move], status: Status) -> list[str]:
         labels = server_labels(standbys, status.server_by_address)
         lines.append(f"added instead: {join_limited(labels, 3)}")
     return lines
+
+
+def failure_verb(failures: Sequence[Move]) -> str:
+    """Return "failed", worded so that the withdrawal of a last resort is no new failure."""
+    return "failed earlier" if all(move.was_last_resort for move in failures) else "failed"
 
 
 def describe_return(returns: Sequence[Move], status: Status, family_note: str = "") -> str:
