@@ -168,3 +168,18 @@ def test_second_failure_of_a_written_name_does_not_wait_for_other_zones() -> Non
     sim.wait(1)
     (plan,) = (plan for plan in sim.queued_plans if plan.zone == first_plan.zone)
     assert plan.changes[0].after.values == ("192.0.2.3",)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("zone_count", "is_planned_again"), [(3, True), (20, False)])
+def test_slow_commit_does_not_discard_the_plans_of_many_zones(
+    zone_count: int, is_planned_again: bool
+) -> None:
+    sim = many_zones_sim(zone_count=zone_count)
+    sim.holds_commits = True
+    sim.vote_all({SHARED_IP: "down"})
+    planned_boot = sim.now.boot
+    sim.wait(15)
+    sim.finish_commits()
+    assert published_count(sim) == 0
+    assert (sim.applied_plans[-1].created_boot > planned_boot) == is_planned_again
