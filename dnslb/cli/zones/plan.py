@@ -314,11 +314,9 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
     async with trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await _wait_ready(instance)
-        with trio.move_on_after(OBSERVE_TIMEOUT_S):
+        with trio.move_on_after(OBSERVE_TIMEOUT_S) as timeout:
             await instance.parts.discovery.wait_for_sources()
-            await instance.status.wait_value(
-                lambda status: _is_fully_observed(instance.parts.settings.current, status)
-            )
+            await wait_until_observed(instance, timeout)
             up_after_s = max((lb.policy.up_after_s for lb in config.lbs_and_templates), default=0.0)
             await trio.sleep(up_after_s + _UP_AFTER_SLACK_S)
             # Wait for the health states to settle, which takes longer on a busy machine and for
@@ -335,6 +333,20 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
             f"timed out after {OBSERVE_TIMEOUT_S:g} s waiting for health checks and zone reads"
         )
     return status, refusals
+
+
+async def wait_until_observed(instance: Instance, scope: trio.CancelScope) -> None:
+    """Wait for all checks and zone reads, and extend ``scope`` while pages are on schedule.
+
+    With thousands of names on a server, its first page checks take longer than the timeout.
+    """
+
+    def is_observed(status: Status) -> bool:
+        if any(lb.awaits_page_checks for lb in status.loadbalancers.values()):
+            scope.relative_deadline = OBSERVE_TIMEOUT_S
+        return _is_fully_observed(instance.parts.settings.current, status)
+
+    await instance.status.wait_value(is_observed)
 
 
 async def _wait_ready(instance: Instance) -> None:
