@@ -124,7 +124,9 @@ class Views:
                 is_down_by_address[address] = text.startswith(("down", "health check failed"))
         firing = [alert for alert in alert_by_key.values() if alert["state"] == "firing"]
         yield f"alerts of {member.name}", _kinds_and_severities(firing)
-        yield "addresses down", {a for a, is_down in is_down_by_address.items() if is_down}
+        # An address that was removed while it was down never gets another health event.
+        addresses = [address for server in self._site.servers for address in server.addresses]
+        yield "addresses down", {a for a in addresses if is_down_by_address.get(a)}
 
     def _read_logged_incidents(self) -> Iterator[Answer]:
         """Any member may log a phase of an incident, because the leader changes."""
