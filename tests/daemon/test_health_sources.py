@@ -121,7 +121,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
         LoadBalancer("api.example.org", endpoints[3:]),
     )
     settings = replace(ONE_AGENT_SETTINGS, loadbalancers=lbs)
-    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock(in_open_incidents=lambda _: {})
     sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)

@@ -123,6 +123,9 @@ def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes
 
 def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires():
     sim = sim_with_removed_failure()
+    # The zone is polled once the verifier has reported that it cannot notice a change.
+    sim.feed(PublicationChecked(VerificationReport(ZONE, unverified="no name server responds")))
+    sim.wait(1)
     sim.holds_writes = True
     sim.publish(WWW, A, B)
     sim.wait(20 + 30)
