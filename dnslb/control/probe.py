@@ -13,6 +13,7 @@ import trio
 from dnslb.api import messages
 from dnslb.api.server_names import explain_unknown_server
 from dnslb.errors import CommandRefused
+from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.status import Status
@@ -46,15 +47,21 @@ async def probe_endpoints(
         hint = hint or "dnslbctl endpoints lists them"
         raise CommandRefused(f"no endpoint matches {subject[:200]}; {hint}")
     if len(results) > CHECKS_MAX:
+        matched_names = {result["lb"] for result in results.values()}
+        advice = "give one address or check URL"
+        if len(matched_names) > 1:
+            advice = f"select one of its names, such as --lb {min(matched_names)}"
         raise CommandRefused(
             f"{subject} has {len(results)} different checks, and the limit is {CHECKS_MAX}; "
-            "give one server or address, and select one of its names with --lb"
+            f"{advice}"
         )
 
     async def run(monitor: Monitor) -> None:
         index = status.monitors.index_of.get(monitor)
         names = () if index is None else status.monitors.names_of(index)
         passed, reason = await run_check(monitor, names)
+        if is_options_check(monitor):  # It may have the same URL as the page check.
+            reason = f"OPTIONS request: {reason}"
         results[monitor].update({"passed": passed, "message": str(reason)})
 
     async with trio.open_nursery() as nursery:
