@@ -10,6 +10,7 @@ from tests.decide.controller_sim import ControllerSim
 from tests.decide.overrides.harness import IP_1, IP_2, IP_3, WWW, start, with_sites
 
 SITES = {IP_1: "ams", IP_2: "fra", IP_3: "ber"}
+WAIT = f"The health of {IP_2}, {IP_3} is unknown; wait for check results, then try again"
 
 
 def sim_with_votes(votes: str, min_published: int = 1) -> ControllerSim:
@@ -75,7 +76,7 @@ def test_last_healthy_address_cannot_be_drained_even_with_yes(min_published: int
         "drain", IP_1, insist=True
     )
     assert not response.ok
-    assert response.sentence.endswith("no healthy endpoint; --yes cannot override this")
+    assert response.sentence.endswith(f"no healthy endpoint; --yes cannot override this. {WAIT}")
 
 
 def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
@@ -83,7 +84,7 @@ def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
     sim.vote_all("unknown")
     response = sim.command("drain", IP_1, insist=True)
     assert not response.ok
-    assert response.sentence.endswith("no published address; --yes cannot override this")
+    assert response.sentence.endswith(f"no published address; --yes cannot override this. {WAIT}")
 
 
 @pytest.mark.parametrize("subject", [IP_1, "site:ams"])
