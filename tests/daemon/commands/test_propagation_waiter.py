@@ -123,8 +123,9 @@ class WaitRig:
             pytest.fail,
         )
 
-    async def _check_endpoints(self, selector: str) -> None:
-        raise AssertionError("only clear checks endpoints again")
+    async def _check_endpoints(self, monitors: object, since_mono: float) -> dict[Any, int]:
+        """Return no votes, like an instance without its own agent."""
+        return {}
 
     def _accept(self, event: Event) -> None:
         assert isinstance(event, CommandReceived)
@@ -134,6 +135,10 @@ class WaitRig:
     async def wait(self, timeout_s: float = 1000.0, subject: str = DRAINED_IP) -> CommandReply:
         command = Command("drain", (subject,), "kim", "new disk", wait=True)
         return await self._operations.perform(command, timeout_s)
+
+    async def run_job(self, kind: Any, reason: str) -> CommandReply:
+        command = Command(kind, (DRAINED_IP,), "kim", reason, wait=True, keep_others=True)
+        return await self._operations.perform(command, 1000.0)
 
     @asynccontextmanager
     async def tracking_drains(self) -> AsyncIterator[None]:
@@ -590,3 +595,32 @@ async def test_removed_address_that_still_has_a_server_delays_only_that_one(
     rig.update_status(server_by_address={DRAINED_IP: "web1", FORMER_IP: owner})
     assert (await rig.wait(subject="web1")).ok
     assert is_just_after(expected_s)
+
+
+async def test_short_drain_explains_why_a_longer_one_does_not_count(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+    short = replace(DRAIN, reason="short", expires_wall=rig.clock.now().wall + 5)
+    rig.update_status(operator=OperatorState({short.key: short}, hidden_overrides=(DRAIN,)))
+    reply = await rig.run_job("drain", "short")
+    assert not reply.ok
+    assert "a longer --for. Other jobs' drains do not count" in reply.sentences[-1]
+
+
+async def test_clear_does_not_report_the_drain_that_it_has_ended(autojump_clock: MockClock) -> None:
+    rig = WaitRig()
+    current_views = rig.status.loadbalancers
+    drained, other = current_views[WWW].endpoints
+    outdated = make_lb_view(WWW, drained._replace(reason="drained for deploy"), other)
+    rig.update_status(loadbalancers={WWW: outdated}, outdated_names=frozenset([WWW]))
+
+    async def evaluate_later() -> None:
+        await trio.sleep(5)
+        rig.update_status(loadbalancers=current_views, outdated_names=frozenset())
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(evaluate_later)
+        reply = await rig.run_job("clear", "deploy")
+    assert reply.ok
+    assert f"{DRAINED_IP} stays out of DNS for {WWW}: {drained.reason}" in reply.sentences
