@@ -73,11 +73,12 @@ def status_page(
     servers: Sequence[messages.Server] = (),
     overrides: Sequence[messages.StandingOrder] = (),
     *,
-    stop_advice: Mapping[str, messages.StopAdvice] = {},
+    stop_advice: Mapping[str, messages.StopAdvice] | None = {},
 ) -> list[str]:
     """Render the whole status page: the headline, the alerts, then the summary.
 
-    The lists add detail, and may be empty if they could not be fetched.
+    The lists add detail, and may be empty if they could not be fetched. ``stop_advice`` is None if
+    it did not arrive in time.
     """
     now = status["at"]
     lines = [*_status_header_lines(status, members, terminal), ""]
@@ -101,7 +102,10 @@ def status_page(
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))
     rows += _override_rows(status, overrides)
-    for label, line in stop_rows(stop_advice, terminal, status.get("server_names", {})):
+    if stop_advice is None:
+        late_text = "timed out; check dnslbctl servers before you stop a server"
+        rows.append(("stop advice", (late_text, "warn")))
+    for label, line in stop_rows(stop_advice or {}, terminal, status.get("server_names", {})):
         # The advice on drained servers continues the rows of their overrides.
         rows.append(("" if label == rows[-1][0] else label, line[0]))
     rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]

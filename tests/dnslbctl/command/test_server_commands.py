@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.model.views.drain_progress import DrainProgress
 from dnslb.model.views.status import LogEntry
-from dnslbctl.client import Client
+from dnslbctl.client import Client, Unreached
 from dnslbctl.command import prompt
 from dnslbctl.connection.session import CommandSession
 from dnslbctl.text.output import Terminal
@@ -257,3 +257,17 @@ def test_status_counts_a_flapping_server_once(served, cli, addresses, expected):
     (line,) = (line for line in cli.ctl("status")[1].splitlines() if "flapping" in line)
     assert expected in line
     assert json.loads(cli.ctl("status", "--json")[1])["flapping"]["addresses"] == 6 * len(addresses)
+
+
+def test_status_says_so_if_the_stop_advice_is_late(served, cli, monkeypatch):
+    served.sim.command("drain", FAILED[0])
+    served.daemon.fake_ops.set_status(served.sim.status)
+    get = Client.get
+
+    def get_without_advice(client, target):
+        if target.startswith("/drains"):
+            raise Unreached("timed out")
+        return get(client, target)
+
+    monkeypatch.setattr(Client, "get", get_without_advice)
+    assert "check dnslbctl servers before you stop a server" in cli.ctl("status")[1]
