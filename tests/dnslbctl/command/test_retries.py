@@ -15,9 +15,9 @@ from dnslbctl.command import command_request
 from tests.dnslbctl.members import CliRunner, FakeMember, running_members
 from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 
-IP_A, IP_B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 STATUS = make_status(
-    make_lb_view("www.example.org", ep(f"tcp://{IP_A}:80"), ep(f"tcp://{IP_B}:80"))
+    make_lb_view("www.example.org", *(ep(f"tcp://{ip}:80") for ip in (IP_A, IP_B, IP_C)))
 )
 
 
@@ -58,7 +58,9 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
 
 
 def test_wait_for_several_endpoints_repeats_their_ids(member: FakeMember, cli: CliRunner) -> None:
-    assert cli.ctl("--address", member.address, "clear", IP_A, IP_B, "--wait")[0] == 0
+    arguments = ("drain", IP_A, IP_B, "--reason", "deployment", "--wait")
+    exit_code, _, error = cli.ctl("--address", member.address, *arguments)
+    assert exit_code == 0, error
     first_id, second_id, *wait_ids = (command.id for command, _ in member.fake_ops.commands)
     assert first_id != second_id
     assert wait_ids == [first_id, second_id]
