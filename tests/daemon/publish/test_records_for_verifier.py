@@ -123,3 +123,10 @@ def test_withdrawals_are_the_failed_and_drained_addresses_out_of_dns(exception: 
     withdrawals = StatusPublishedRecords(Watchable(status), [].append, provider).withdrawals()
     expected = [] if exception else ["192.0.2.2", "192.0.2.3"]
     assert [withdrawal.address for withdrawal in withdrawals] == expected
+
+
+@pytest.mark.parametrize(("written_names", "is_queried"), [(WWW, False), (OTHER, True)])
+def test_name_is_not_compared_with_a_status_from_before_its_write(written_names, is_queried):
+    status = Watchable(writer_status(WWW_LB, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
+    records = StatusPublishedRecords(status, [].append, "", written_names.__contains__)
+    assert (records.records(WWW_LB.name) is not None) == is_queried
