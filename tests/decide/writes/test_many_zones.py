@@ -152,6 +152,28 @@ def test_written_names_are_evaluated_after_the_other_writes_or_after_five_second
 
 
 @pytest.mark.slow
+def test_withdrawals_do_not_wait_for_written_names_when_the_guard_window_ends() -> None:
+    sim = many_zones_sim(zone_count=500)
+    queue: deque[Event] = deque()
+
+    def run_pass(event: Event) -> None:
+        for action in sim.controller.step(event, sim.now):
+            queue.extend(sim._execute(action))
+
+    sim.holds_writes = True
+    run_pass(make_report_event(sim))
+    while len(sim.queued_plans) < 150:
+        sim.now = sim.now.advanced_by(0.5)
+        run_pass(queue.popleft() if queue else make_report_event(sim))
+    run_pass(ZoneResultBatch(tuple(map(sim._write, sim.queued_plans))))
+    intents = sim.controller._writer._intents.by_zone
+    planned_zones = set(intents)
+    sim.now = sim.now.advanced_by(sim.settings.guard.window_s)
+    run_pass(make_report_event(sim))
+    assert intents.keys() - planned_zones
+
+
+@pytest.mark.slow
 def test_second_failure_of_a_written_name_does_not_wait_for_other_zones() -> None:
     zones = tuple(f"z{i}.example" for i in range(260))
     lbs = [make_balancer(zone, SHARED_IP, "192.0.2.2", "192.0.2.3") for zone in zones]

@@ -446,6 +446,18 @@ def test_slow_writes_defer_verification_and_rereads_until_shortly_before_the_tim
 
 
 @pytest.mark.slow
+def test_each_zone_defers_its_verification_from_its_own_write() -> None:
+    sim = many_zones_sim(verify_timeout_s=20)
+    verified_counts = []
+    for _ in range(6):
+        sim.vote_all({})
+        finish_writes(sim, 1)
+        sim.wait(4)
+        verified_counts.append(len(sim.expected_rrsets_by_zone))
+    assert verified_counts == [0, 0, 1, 2, 3, 4]
+
+
+@pytest.mark.slow
 def test_verification_of_many_zones_starts_in_batches() -> None:
     """Each begins tasks in the event loop."""
     sim = many_zones_sim(120)
