@@ -334,7 +334,7 @@ def read_if_exists(path: Path) -> str:
 
 
 def test_bind_guide_publishes_to_a_real_named(start_named: StartNamed, tmp_path: Path) -> None:
-    (conf,) = code_blocks(BIND_GUIDE, "")
+    conf, _many_zones = code_blocks(BIND_GUIDE, "")
     policy_match = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy_match is not None
     # Any other change to the zone in these tests is external.
@@ -425,12 +425,12 @@ def test_bind_guide_key_command_creates_the_granted_key(
     )
     (tmp_path / "key").write_text(result.stdout)
     key = load_key(tmp_path / "key")
-    (conf,) = code_blocks(BIND_GUIDE, "")
+    conf, _many_zones = code_blocks(BIND_GUIDE, "")
     assert f'grant "{key.name}." zonesub A AAAA;' in conf
 
 
 def test_bind_guide_zone_file_is_valid(tmp_path: Path, start_named: StartNamed) -> None:
-    (text,) = code_blocks(BIND_GUIDE, "dns")
+    text, _cname = code_blocks(BIND_GUIDE, "dns")
     (tmp_path / "zone").write_text(text)
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin:/usr/bin"
     result = subprocess.run(
