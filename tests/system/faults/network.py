@@ -95,7 +95,9 @@ class Network:
     def add_isolated_host(self, *addresses: str) -> NetNamespace:
         """Return a namespace without any route, whose loopback interface has these addresses."""
         netns = NetNamespace(pid=self._start_netns_holder())
-        _run_ip(netns, *(f"address add {address} dev lo" for address in addresses))
+        # Without nodad, an IPv6 address is tentative for a moment, and cannot be bound.
+        arguments = (f"{address} nodad" if ":" in address else address for address in addresses)
+        _run_ip(netns, *(f"address add {argument} dev lo" for argument in arguments))
         return netns
 
     def _start_netns_holder(self) -> int:
