@@ -140,7 +140,8 @@ def test_failed_attempts_to_detect_a_check_are_not_shown(tmp_path: Path) -> None
 def test_states_have_fixed_colours() -> None:
     (override,) = PANELS["Servers"]["fieldConfig"]["overrides"]
     (mapping,) = override["properties"][1]["value"]
-    assert tuple(mapping["options"]) == SHOWN_STATES
+    # A removed address has a row only on a terminal, and no metric.
+    assert list(mapping["options"]) == [state for state in SHOWN_STATES if state != "removed"]
     for title in ("By state", "Health checks by state"):
         colours = {
             entry["matcher"]["options"]: entry["properties"][0]["value"]["fixedColor"]
