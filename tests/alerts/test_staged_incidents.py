@@ -909,3 +909,16 @@ def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     assert notifier.sim.command("force-down", IP_C, insist=True).ok
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
     assert len(notifier.log.incidents) == 2
+
+
+def test_bad_deploy_does_not_page_again_when_ipv6_recovers_before_ipv4():
+    web1, web2, web3 = [(f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2, 3)]
+    notifier = NotifyingController(guarded(WWW, *web1, *web2), guarded(API, *web1, *web2, *web3))
+    messages = []
+    for addresses in (web1, web2, web3):
+        notifier.sim.vote_all(dict.fromkeys(addresses, "down"))
+        messages += notifier.collect_incidents(20)
+    notifier.sim.vote_all({"2001:db8::1": "up"})
+    messages += notifier.collect_incidents(RESOLVE_S + 20)
+    assert "family-down" in notifier.sim.alert_kinds()
+    assert messages == [f"firing outage ({WWW})"]
