@@ -869,6 +869,17 @@ def test_scheduler_step_just_before_timeout_terminates() -> None:
     assert schedule.counts.timeout_count == 1
 
 
+def test_stalls_do_not_double_the_load_of_an_endpoint_that_became_slow() -> None:
+    monitors = monitor_list(tcp_monitor(1, interval_s=10, timeout_s=10))
+    sim = ScheduleSim(monitors, lambda m, now: (PASS_RESULT, 0.2 if now < 20 else 4.0))
+    sim.run_until(20)
+    started_before = sim.schedule.counts.started
+    for second in range(21, 121):
+        sim.run_until(second)
+        sim.schedule.stalled_s += 0.06
+    assert 10 <= sim.schedule.counts.started - started_before <= 12
+
+
 def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, now: (PASS_RESULT, 0.4))
     sim.run_until(30.5)
