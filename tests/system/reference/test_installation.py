@@ -39,11 +39,12 @@ def test_failure_that_agents_report_reaches_each_zone_of_the_secondary(tmp_path,
         site.start()
         site.wait_until_healthy()
         server = site.servers[0]
-        server.stop()
 
         def secondary_has_the_server():
             records = [record for name in site.names for record in site.dns.secondary.records(name)]
-            return any(record.endswith(server.addresses) for record in records)
+            return any(record.split()[-1] in server.addresses for record in records)
 
+        site.wait(secondary_has_the_server)
+        server.stop()
         site.wait(lambda: not secondary_has_the_server())
         site.wait(lambda: Clients(site).request_all_names() == [])
