@@ -20,6 +20,7 @@ PROGRAMS_BY_BENCHMARK = {
     "clients": ("named", "unbound", "curl", "dig"),
     "hosting": ("named", "unbound", "nginx", "pdns_server"),
     "peers": ("named",),
+    "prober": ("nginx",),
     "short-of-cpu": ("named", "nginx"),
 }
 

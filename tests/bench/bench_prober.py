@@ -1,4 +1,4 @@
-"""CPU time of TCP and HTTP checks, and how many one core can run.
+"""CPU time of TCP, HTTP and HTTPS checks, and how many one core can run.
 
 dnslb checks each endpoint once a second, including its state, votes and reports. One baseline
 starts a trio task with a timeout for each check. The other makes the same system calls in a bare
@@ -7,6 +7,10 @@ epoll loop, which is nearly all kernel time. The server is another process on lo
     tcp    connect and close
     http   one request, after which the server closes the connection
     held   one request; dnslb also keeps an idle connection to each endpoint
+    https  a TLS 1.3 handshake with nginx and one request, at a tenth of the rates
+
+The key exchange dominates an HTTPS check, and OpenSSL's configuration selects it. The only baseline
+for HTTPS is a loop with blocking sockets.
 """
 
 from __future__ import annotations
@@ -16,16 +20,21 @@ import contextlib
 import os
 import select
 import socket
+import ssl
 import struct
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 import trio
+import trustme
 
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
 from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
@@ -33,9 +42,12 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from tests.bench.options import bounded
 from tests.bench.output import Table, print_progress
+from tests.doubles.nginx import free_ports, running_nginx
 
 SMALLEST = "--rates 100 --seconds 2"
-CHECK_KINDS = ("tcp", "http", "held")
+CHECK_KINDS = ("tcp", "http", "held", "https")
+HTTPS_RATE_DIVISOR = 10
+SERVER_NAME = "www.example.org"
 WARM_UP_S = 2.5
 BATCH_SIZE = 50
 Protocol = Literal["tcp", "http"]
@@ -105,7 +117,7 @@ class RunCost(NamedTuple):
 
 @contextlib.contextmanager
 def running_listener(kind: str) -> Iterator[int]:
-    """Start the server for one of `CHECK_KINDS`, and yield its port."""
+    """Start the server for a kind of check without TLS, and yield its port."""
     script = KEEPALIVE_SCRIPT if kind == "held" else LISTENER_SCRIPT
     command = [sys.executable, "-S", "-c", script, kind]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
@@ -114,6 +126,25 @@ def running_listener(kind: str) -> Iterator[int]:
             yield int(process.stdout.readline())
         finally:
             process.kill()
+
+
+@contextlib.contextmanager
+def running_https_server(authority: trustme.CA) -> Iterator[int]:
+    """Start nginx with a certificate for `SERVER_NAME`, and yield its port."""
+    (port,) = free_ports(1)
+    with tempfile.TemporaryDirectory(prefix="dnslb-prober-") as directory:
+        certificate = Path(directory, "server.pem")
+        authority.issue_cert(SERVER_NAME).private_key_and_cert_chain_pem.write_to_path(certificate)
+        server_block = f"""server {{
+            listen 127.0.0.1:{port} ssl;
+            ssl_protocols TLSv1.3;
+            ssl_certificate {certificate};
+            ssl_certificate_key {certificate};
+            access_log off;
+            return 200 ok;
+        }}"""
+        with running_nginx(Path(directory), server_block):
+            yield port
 
 
 REQUEST = b"GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
@@ -174,6 +205,17 @@ def measure_epoll_baseline(port: int, protocol: str, rate: int, duration_s: floa
     return RunCost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
 
 
+def measure_https_baseline(port: int, ca_pem: str, check_count: int) -> RunCost:
+    context = ssl.create_default_context(cadata=ca_pem)
+    start_at, start_cpu_s = time.monotonic(), time.process_time()
+    for _ in range(check_count):
+        connection = socket.create_connection(("127.0.0.1", port), timeout=10)
+        with context.wrap_socket(connection, server_hostname=SERVER_NAME) as sock:
+            sock.sendall(REQUEST)
+            assert sock.recv(4096)
+    return RunCost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
+
+
 def make_monitors(
     port: int, count: int, protocol: Protocol, *, distinct_hosts: bool
 ) -> MonitorList:
@@ -217,18 +259,40 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunC
 
 
 def measure(kind: str, rate: int, duration_s: float) -> list[str]:
+    if kind == "https":
+        return measure_https(rate // HTTPS_RATE_DIVISOR, duration_s)
     protocol: Protocol = "tcp" if kind == "tcp" else "http"
     with running_listener(kind) as port:
         task_cost = trio.run(measure_trio_baseline, port, protocol, rate, duration_s)
         epoll_cost = measure_epoll_baseline(port, protocol, rate, duration_s)
         monitors = make_monitors(port, rate, protocol, distinct_hosts=kind == "held")
         cost, failed_count = trio.run(measure_prober, monitors, duration_s)
+    return format_row(f"{rate:,} {kind}", cost, failed_count, task_cost, epoll_cost)
+
+
+def measure_https(rate: int, duration_s: float) -> list[str]:
+    authority = trustme.CA()
+    ca_pem = authority.cert_pem.bytes().decode()
+    options = HttpOptions(ca=SourcedValue("ca.pem", ca_pem))
+    with running_https_server(authority) as port:
+        loop_cost = measure_https_baseline(port, ca_pem, check_count=rate)
+        monitors = tuple(
+            Monitor("https", "127.0.0.1", port, f"/{n}", host_header=SERVER_NAME, http=options)
+            for n in range(rate)
+        )
+        cost, failed_count = trio.run(measure_prober, MonitorList(monitors, ()), duration_s)
+    return format_row(f"{rate:,} https", cost, failed_count, None, loop_cost)
+
+
+def format_row(
+    title: str, cost: RunCost, failed_count: int, *baseline_costs: RunCost | None
+) -> list[str]:
     return [
-        f"{rate:,} {kind}",
+        title,
         f"{cost.checks / cost.wall_s:,.0f}",
         str(failed_count),
         f"{cost.core_share:.0%}",
-        *(f"{each.us_per_check:.0f} µs" for each in (cost, task_cost, epoll_cost)),
+        *(f"{each.us_per_check:.0f} µs" if each else "-" for each in (cost, *baseline_costs)),
     ]
 
 
@@ -246,9 +310,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> Iterator[Table]:
     raise_descriptor_limit()
-    rows = [["per second", "reached", "failed", "of a core", "dnslb", "trio tasks", "epoll loop"]]
+    rows = [["per second", "reached", "failed", "of a core", "dnslb", "trio tasks", "bare loop"]]
     for kind in options.checks:
         for rate in options.rates:
-            print_progress(f"{rate} {kind} checks per second")
+            print_progress(f"{kind} checks, with --rates {rate}")
             rows.append(measure(kind, rate, options.seconds))
     yield Table("Checks, and the CPU time of each", rows)
