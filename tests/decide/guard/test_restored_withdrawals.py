@@ -67,3 +67,57 @@ def test_recovered_addresses_use_up_the_limit_until_they_are_written() -> None:
     sim.vote_all("up")
     sim.vote_all({SEVENTH: "down"})
     assert len(sim.held_ids()) == 1
+
+
+def hold_seventh(sim: ControllerSim) -> str:
+    fail_half(sim)
+    sim.vote_all({SEVENTH: "down"})
+    (change_id,) = sim.held_ids()
+    return change_id
+
+
+@pytest.mark.parametrize("zones", [["example.org"], NAMES], ids=["one zone", "many zones"])
+def test_held_withdrawal_proceeds_once_a_recovered_address_is_written(zones: list[str]) -> None:
+    sim = ControllerSim(healthy_sim().settings, zones).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    change_id = hold_seventh(sim)
+    sim.holds_writes = True
+    sim.vote_all({HALF[0]: "up"})
+    sim.wait(4)
+    assert sim.held_ids() == [change_id]
+    sim.holds_writes = False
+    sim.finish_writes()
+    sim.wait(2)
+    assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([2, 1, 1, 2], [])
+
+    sim.vote_all({HALF[0]: "down"})
+    sim.wait(2)
+    assert (len(sim.dns(NAMES[0])), len(sim.held_ids())) == (2, 1)
+
+
+@pytest.mark.parametrize("obstacle", ["rejection", "too little room", "late", "new window"])
+def test_recovery_does_not_end_the_hold(obstacle: str) -> None:
+    sim = healthy_sim()
+    change_id = hold_seventh(sim)
+    if obstacle == "rejection":
+        assert sim.command("drop", change_id).ok
+    elif obstacle == "too little room":
+        sim.vote_all({"10.0.3.2": "down"})
+    else:
+        sim.wait(60)
+    if obstacle == "new window":
+        for vote in ("up", "down"):
+            sim.vote_all({HALF[0]: vote})
+            sim.wait(5)
+    sim.vote_all({HALF[0]: "up"})
+    sim.wait(15)
+    assert [len(sim.dns(name)) for name in NAMES] == [2, 1, 1, 3]
+
+
+def test_addresses_that_a_total_outage_republishes_do_not_end_the_hold() -> None:
+    sim = healthy_sim()
+    change_id = hold_seventh(sim)
+    sim.vote_all({"10.0.0.3": "down"})
+    sim.wait(15)
+    assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([3, 1, 1, 3], [change_id])
