@@ -37,6 +37,10 @@ BASELINE_DRIFT = 1.0001
 """An endpoint's baseline latency is its fastest response, multiplied by this factor for each slower
 response since. An old best time is thus slowly forgotten.
 """
+HUNG_AFTER_S = 1.0
+HUNG_FACTOR = 3.0
+"""A request hangs after `HUNG_AFTER_S`, and this many times its server's current response time."""
+_HUNG_POLL_S = 0.2
 
 HostPort = tuple[str, int]
 
@@ -51,6 +55,11 @@ class AdmittedRequest(NamedTuple):
     timeout_s: float
 
 
+class _Response(NamedTuple):
+    ended_at: float
+    duration_s: float
+
+
 class HandshakeLimiter:
     """Adaptive concurrency limit and CPU scheduling for TLS handshakes.
 
@@ -60,7 +69,8 @@ class HandshakeLimiter:
     `admit` and `release` limit how many requests wait for their servers. The limit grows while
     responses are timely, and is halved when several are late. A response is late if it takes at
     least half of its timeout and twice the endpoint's baseline latency. Unreachable hosts do not
-    count, because `admit` is called after connecting.
+    count, because `admit` is called after connecting. Requests that hang stop counting, because
+    one hung server would otherwise fill the limit, and delay the checks of all servers.
     """
 
     def __init__(self) -> None:
@@ -71,6 +81,11 @@ class HandshakeLimiter:
         self._halved_at = -math.inf
         self._late_score = 0.0
         self._baseline_s: dict[HostPort, float] = {}
+        self._latest_responses: dict[HostPort, _Response] = {}
+        self._requests_by_borrower: dict[object, AdmittedRequest] = {}
+        self._next_hung_scan_at = -math.inf
+        # Keeps the waiting requests in order. Only the first of them looks for hung ones.
+        self._slot_queue = trio.Lock()
 
     @property
     def is_busy(self) -> bool:
@@ -81,8 +96,8 @@ class HandshakeLimiter:
     def backlog(self) -> int:
         """The number of checks that are waiting in `wait_for_cpu_turn` or `admit`."""
         waiter_count = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
-        if self._slots.available_tokens <= 0:
-            waiter_count += self._slots.statistics().tasks_waiting
+        if self._slot_queue.locked():
+            waiter_count += 1 + self._slot_queue.statistics().tasks_waiting
         return waiter_count
 
     async def wait_for_cpu_turn(self) -> None:
@@ -95,11 +110,43 @@ class HandshakeLimiter:
     def retain_baselines(self, servers: Container[HostPort]) -> None:
         """Forget the baseline latencies of all targets that are not in ``servers``."""
         self._baseline_s = {addr: s for addr, s in self._baseline_s.items() if addr in servers}
+        self._latest_responses = {addr: self._latest_responses[addr] for addr in self._baseline_s}
 
     async def admit(self, borrower: object, server: HostPort, timeout_s: float) -> AdmittedRequest:
         """Wait until the limit admits another request. The caller must then call `release`."""
-        await self._slots.acquire_on_behalf_of(borrower)
-        return AdmittedRequest(server, mono_s(), timeout_s)
+        if self._slots.available_tokens > 0 and not self._slot_queue.locked():
+            await self._slots.acquire_on_behalf_of(borrower)
+        else:
+            await self._wait_for_slot(borrower)
+        request = AdmittedRequest(server, mono_s(), timeout_s)
+        self._requests_by_borrower[borrower] = request
+        return request
+
+    async def _wait_for_slot(self, borrower: object) -> None:
+        async with self._slot_queue:
+            while True:
+                with trio.move_on_at(self._next_hung_scan_at):
+                    await self._slots.acquire_on_behalf_of(borrower)
+                    return
+                self._free_slots_of_hung_requests()
+
+    def _free_slots_of_hung_requests(self) -> None:
+        now = mono_s()
+        self._next_hung_scan_at = now + _HUNG_POLL_S
+        for borrower, request in list(self._requests_by_borrower.items()):
+            if now - request.began_at >= self._hung_after_s(request.server, now):
+                self._free_slot(borrower)
+
+    def _hung_after_s(self, server: HostPort, now: float) -> float:
+        response = self._latest_responses.get(server)
+        if response is None or now - response.ended_at >= HUNG_AFTER_S:
+            return HUNG_AFTER_S
+        # An overloaded server keeps responding, and needs the limit.
+        return max(HUNG_AFTER_S, HUNG_FACTOR * response.duration_s)
+
+    def _free_slot(self, borrower: object) -> None:
+        if self._requests_by_borrower.pop(borrower, None) is not None:
+            self._slots.release_on_behalf_of(borrower)
 
     def release(self, borrower: object, request: AdmittedRequest, delayed_s: float) -> None:
         """Finish a request, and adjust the concurrency limit according to the request's latency.
@@ -107,11 +154,13 @@ class HandshakeLimiter:
         ``delayed_s`` is how long the response went unread because dnslb was busy; it is subtracted
         from the latency.
         """
-        self._slots.release_on_behalf_of(borrower)
-        latency_s = mono_s() - request.began_at - delayed_s
+        self._free_slot(borrower)
+        now = mono_s()
+        latency_s = now - request.began_at - delayed_s
         usual_s = self._baseline_s.get(request.server, 0.0)
         has_responded = latency_s < 0.9 * request.timeout_s
         if has_responded:
+            self._latest_responses[request.server] = _Response(now, now - request.began_at)
             self._baseline_s[request.server] = min(latency_s, usual_s * BASELINE_DRIFT or latency_s)
         if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
             self._late_score = max(0.0, self._late_score - LATE_SCORE_DECREMENT)
@@ -122,7 +171,7 @@ class HandshakeLimiter:
         elif request.began_at > self._halved_at:
             self._late_score += 1
         if self._late_score >= LATE_SCORE_MAX:
-            self._halved_at = mono_s()
+            self._halved_at = now
             self._late_score = 0.0
             self._limit /= 2
             self._known_good_limit = self._limit

@@ -29,11 +29,13 @@ class SerialServer:
             await trio.sleep(self.service_time_s)
 
 
-async def request_forever(limiter: HandshakeLimiter, server: SerialServer) -> None:
+async def request_forever(
+    limiter: HandshakeLimiter, server: SerialServer, timeout_s: float = TIMEOUT_S
+) -> None:
     while True:
         owner = object()
-        request = await limiter.admit(owner, ADDRESS, TIMEOUT_S)
-        with trio.move_on_after(TIMEOUT_S) as scope:
+        request = await limiter.admit(owner, ADDRESS, timeout_s)
+        with trio.move_on_after(timeout_s) as scope:
             await server.respond()
         server.response_count += not scope.cancelled_caught
         server.timeout_count += scope.cancelled_caught
@@ -54,6 +56,30 @@ async def test_pacing_prevents_timeouts_on_overloaded_server(
     assert server.timeout_count == 0
     assert server.response_count > 0.95 * 10 * requests_per_s
     assert limiter.backlog == 0
+
+
+async def test_overloaded_server_is_not_taken_for_a_hung_one(autojump_clock: MockClock) -> None:
+    limiter, server = HandshakeLimiter(), SerialServer(1 / 10)
+    async with trio.open_nursery() as nursery:
+        for _ in range(150):
+            nursery.start_soon(request_forever, limiter, server, 10.0)
+        await trio.sleep(30)
+        nursery.cancel_scope.cancel()
+    assert server.timeout_count == 0
+    assert server.response_count > 290
+
+
+async def test_hung_server_does_not_hold_up_other_requests(autojump_clock: MockClock) -> None:
+    limiter, server = HandshakeLimiter(), SerialServer(3600)
+    async with trio.open_nursery() as nursery:
+        for _ in range(2 * CONCURRENCY_MIN):
+            nursery.start_soon(request_forever, limiter, server, 10.0)
+        await trio.sleep(0.1)
+        request = await limiter.admit(object(), ("192.0.2.2", 443), TIMEOUT_S)
+        assert request.began_at < 2.5
+        await trio.sleep_until(12.5)
+        assert server.timeout_count == 2 * CONCURRENCY_MIN
+        nursery.cancel_scope.cancel()
 
 
 async def test_high_latency_servers_are_requested_concurrently(autojump_clock: MockClock) -> None:
