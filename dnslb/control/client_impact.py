@@ -103,13 +103,7 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
     if _alert_subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
-    if unknown_lbs := [lb for lb in lbs if lb.state == "unknown" and not lb.is_unserved]:
-        names_text = join_limited(sorted(lb_view.name for lb_view in unknown_lbs), _SHOWN_MAX)
-        yield f"the health of {names_text} is unknown{_minority_votes_text(status, unknown_lbs)}"
-    if unserved_names := [lb_view.name for lb_view in lbs if lb_view.is_unserved]:
-        yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
-    if names := sorted(lb.name for lb in lbs if lb.serves_unknown_ipv4):
-        yield f"the health of the IPv4 addresses of {join_limited(names, _SHOWN_MAX)} is unknown"
+    yield from _describe_unknown_names(status, lbs)
     if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _describe_uncertain_records(status)
     if degraded_lbs := [lb_view for lb_view in lbs if lb_view.has_lost_ipv6]:
@@ -119,6 +113,17 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
             yield alert_title(alert.kind, alert.severity)
     yield from _describe_new_names(status)
     yield from _describe_unconfirmed_failures(lbs)
+
+
+def _describe_unknown_names(status: Status, lbs: Sequence[LoadBalancerView]) -> Iterator[str]:
+    """Yield the names for which dnslb does not know the health of what clients get."""
+    if unknown_lbs := [lb for lb in lbs if lb.state == "unknown" and not lb.is_unserved]:
+        names_text = join_limited(sorted(lb_view.name for lb_view in unknown_lbs), _SHOWN_MAX)
+        yield f"the health of {names_text} is unknown{_minority_votes_text(status, unknown_lbs)}"
+    if unserved_names := [lb_view.name for lb_view in lbs if lb_view.is_unserved]:
+        yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
+    if names := sorted(lb.name for lb in lbs if lb.serves_unknown_ipv4):
+        yield f"the health of the IPv4 addresses of {join_limited(names, _SHOWN_MAX)} is unknown"
 
 
 def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[str]:

@@ -118,6 +118,11 @@ def _fold(
             if at and cut_at and wall < _parse_time(cut_at) + _SAME_WRITE_S:
                 fold.is_partial = True
         assignments.append((item, fold))
+    return _in_item_order(assignments)
+
+
+def _in_item_order(assignments: Iterable[tuple[T, Fold[T] | None]]) -> list[Fold[T]]:
+    """Return each group at its first item, and a fold of its own for every other item."""
     folds = []
     for item, fold in assignments:
         if fold is None or not fold.is_group:

@@ -34,9 +34,17 @@ def find_ipv4_loss(
     priority_in_use = max(priorities_in_use, default=math.inf)
     if all(min(c.listed_priorities) > priority_in_use for c in ipv4):
         return None
+    loss = _group_by_cause(balancer, ipv4, last_resorts)
+    return loss if loss.drained or not loss.is_planned else None
+
+
+def _group_by_cause(
+    balancer: Balancer, ipv4: Sequence[AddressCandidate], last_resorts: set[str]
+) -> Ipv4Loss:
+    """Sort a name's IPv4 addresses by the reason why they are not usable."""
     drained = [c for c in ipv4 if c.state == "drained"]
     down = [c.address for c in ipv4 if c.state == "unhealthy"]
-    loss = Ipv4Loss(
+    return Ipv4Loss(
         down=(*down, *sorted(last_resorts.intersection(balancer.failed_removed))),
         forced_down=tuple(c.address for c in ipv4 if c.state == "forced-down"),
         awaiting_failback=tuple(c.address for c in drained if c.last_resort == "awaiting-failback"),
@@ -44,7 +52,6 @@ def find_ipv4_loss(
         unknown=tuple(c.address for c in ipv4 if last_resorts and c.state == "unknown"),
         last_resorts=tuple(sorted(last_resorts)),
     )
-    return loss if loss.drained or not loss.is_planned else None
 
 
 def _ipv4_last_resorts(balancer: Balancer, addresses_in_use: set[str]) -> set[str]:
