@@ -121,3 +121,18 @@ def test_addresses_that_a_total_outage_republishes_do_not_end_the_hold() -> None
     sim.vote_all({"10.0.0.3": "down"})
     sim.wait(15)
     assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([3, 1, 1, 3], [change_id])
+
+
+def test_server_that_failed_before_the_window_makes_room_when_it_returns() -> None:
+    servers = [f"10.0.0.{j}" for j in range(1, 5)]
+    sim = ControllerSim(settings(*(make_balancer(name, *servers) for name in NAMES))).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    sim.vote_all({servers[0]: "down"})
+    sim.wait(70)
+    sim.vote_all({servers[1]: "down", servers[2]: "down"})
+    sim.wait(5)
+    assert [len(sim.dns(name)) for name in NAMES] == [1, 1, 1, 3]
+    sim.vote_all({servers[0]: "up"})
+    sim.wait(5)
+    assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([2, 2, 2, 2], [])
