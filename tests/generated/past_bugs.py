@@ -1052,6 +1052,12 @@ REGRESSION_SCENARIOS = {
         (START_STEP, Step("disturb", 2, WWW, "kill", 2.7, period=21.3), DENY_STEP, fail(2)),
         provider="file",
     ),
+    "followers report a flapping, unmanaged name as down after its recovery": Scenario(
+        9430108,
+        (Name("www", (1,), existing="other"),),
+        (START_STEP, *[fail(1, 5), Step("recover", 1, wait=30)] * 5, Step("wait", wait=45)),
+        members=3,
+    ),
     "a page stays open while a warning remains": Scenario(
         1,
         www_names(1, 2),
