@@ -113,8 +113,8 @@ class WebProber:
         self._is_unreachable: dict[str, bool] = {}
 
     async def load_ca_certificates(self) -> None:
-        """Load this machine's trusted CA certificates."""
-        await self._trust.reload_cas()
+        """Load this machine's trusted CA certificates, once for all names."""
+        await self._trust.ensure_loaded()
 
     async def probe(self, name: str, addresses: Sequence[str], path: str = "") -> WebProbeResult:
         """Detect the check of a name. ``path`` is the operator's choice, if any."""
