@@ -139,6 +139,17 @@ async def test_broken_server_is_cleared_only_when_it_is_voted_down_in_all_names(
     assert server.up_count_at_clear == 0
 
 
+async def test_names_that_passed_in_a_failed_sample_must_pass_again(
+    autojump_clock: MockClock,
+) -> None:
+    async with drained_server(20) as server, trio.open_nursery() as nursery:
+        server.fail(server.pages[10:])
+        nursery.start_soon(server.clear)
+        await trio.sleep(1.5)
+        server.fail(server.pages)
+    assert server.up_count_at_clear == 0
+
+
 async def test_failure_that_is_only_retried_does_not_count_as_a_result(
     autojump_clock: MockClock,
 ) -> None:
