@@ -382,7 +382,7 @@ groups:
             errors. {{ end }}{{ $labels.cause }}
           runbook: >-
             Check the server's load and logs. If the other servers can carry its traffic, run
-            `dnslbctl drain ADDRESS`.
+            `dnslbctl drain ADDRESS --reason unstable`.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbKnowsNothing

@@ -74,7 +74,7 @@ def test_30_percent_of_errors_give_one_warning_within_six_minutes(name_count, in
     assert installation.run(360, error_rate=0.3) == {A}
     (warning,) = installation.warnings
     assert "http checks by agent a1 failed" in warning.sentence
-    assert warning.next.endswith(f"dnslbctl drain {A}")
+    assert warning.next.endswith(f"dnslbctl drain {A} --reason unstable")
     status = installation.status
     why = why_message(status, status.loadbalancers[warning.facts.name], status.at)
     assert warning.sentence in why["notes"]
@@ -140,4 +140,4 @@ def test_warning_suggests_a_drain_of_the_whole_named_server():
     assert installation.run(360, error_rate=0.3) == {A}
     (warning,) = installation.warnings
     assert warning.sentence.startswith(f"web1 ({A}) is unstable")
-    assert warning.next.endswith("dnslbctl drain web1")
+    assert warning.next.endswith("dnslbctl drain web1 --reason unstable")
