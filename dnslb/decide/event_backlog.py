@@ -10,7 +10,9 @@ from dnslb.model.current_time import Now
 LAG_S_MIN = 0.5
 """The controller lags if an event has waited for this long. A follower delays some by 0.2 s."""
 POSTPONED_S_MAX = 2.0
-"""The longest time for which a pass can be postponed."""
+"""The longest time for which a pass can be postponed, unless the lag is longer."""
+CATCH_UP_S_MAX = 10.0
+"""The limit with any lag. Passes must not let the queue grow until its reports expire."""
 
 
 class BacklogTracker:
@@ -25,18 +27,23 @@ class BacklogTracker:
     def __init__(self) -> None:
         self.lagged_mono = -math.inf
         """When the controller was last found to lag."""
-        self._postponed_until_mono = math.inf
+        self._lag_s = 0.0
+        self._postponed_since_mono = math.inf
 
     def should_postpone_pass(self, event: Event, now: Now) -> bool:
         """Return whether the rest of the pass may wait; call this once for every event."""
         is_followed = isinstance(event, ReportArrived | ZoneResultBatch) and event.is_followed
-        is_late = now.mono - _queued_mono(event) >= LAG_S_MIN
+        waited_s = now.mono - _queued_mono(event)
+        if math.isfinite(waited_s):
+            self._lag_s = waited_s
+        is_late = waited_s >= LAG_S_MIN
         if is_late:
             self.lagged_mono = now.mono
-        if (is_followed or is_late) and now.mono < self._postponed_until_mono:
-            self._postponed_until_mono = min(self._postponed_until_mono, now.mono + POSTPONED_S_MAX)
+        limit_s = min(max(self._lag_s, POSTPONED_S_MAX), CATCH_UP_S_MAX)
+        if (is_followed or is_late) and now.mono < self._postponed_since_mono + limit_s:
+            self._postponed_since_mono = min(self._postponed_since_mono, now.mono)
             return True
-        self._postponed_until_mono = math.inf
+        self._postponed_since_mono = math.inf
         return False
 
 

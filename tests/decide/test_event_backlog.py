@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.event_backlog import LAG_S_MIN, POSTPONED_S_MAX
 from dnslb.decide.events_and_actions import (
     Commit,
@@ -45,16 +47,18 @@ def test_timely_report_completes_the_pass_of_the_late_ones() -> None:
     assert {Commit, PublishStatus} <= {type(action) for action in actions}
 
 
-def test_endless_late_reports_do_not_postpone_the_pass_for_ever() -> None:
+@pytest.mark.parametrize(("lag_s", "delay_s"), [(LAG_S_MIN, POSTPONED_S_MAX), (5, 5), (20, 10)])
+def test_endless_late_reports_do_not_postpone_the_pass_for_ever(lag_s, delay_s) -> None:
     sim = start_sim()
+    sim.wait(20, keep_fresh=False)
     began_mono = sim.now.mono
     commit_delays_s = []
-    for _ in range(50):
+    for _ in range(int(16 * (delay_s + 1))):
         for agent in sim.settings.agents:
-            actions = sim.controller.step(failure_report(sim, agent, LAG_S_MIN), sim.now)
+            actions = sim.controller.step(failure_report(sim, agent, lag_s), sim.now)
             commit_delays_s += [sim.now.mono - began_mono for a in actions if isinstance(a, Commit)]
         sim.now = Now(sim.now.mono + 0.0625, sim.now.boot + 0.0625, sim.now.wall + 0.0625)
-    assert commit_delays_s == [POSTPONED_S_MAX]
+    assert commit_delays_s == [delay_s]
 
 
 def test_followed_events_share_the_pass_of_the_next_one() -> None:
