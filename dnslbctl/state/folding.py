@@ -33,7 +33,7 @@ _parse_time = lru_cache(maxsize=4096)(from_time)
 
 
 class Occurrence(NamedTuple):
-    """What decides whether an item joins a fold."""
+    """The facts that decide whether an item joins a fold."""
 
     effect: Hashable
     """Equal for the items that differ only in their name."""
