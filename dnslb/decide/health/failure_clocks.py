@@ -101,6 +101,11 @@ class FailureClocks:
         self._by_name: dict[str, dict[str, FailureClock]] = {}
         # By name and address, from when each remembered failure counts without a majority.
         self._grace_ends_by_name: dict[str, dict[str, float]] = {}
+        # The sum of all stalls, and how much of it the clocks of each name exclude already.
+        self._stalled_s = 0.0
+        self._applied_stalled_s_by_name: dict[str, float] = {}
+        # No clock counts from a later time than this.
+        self._counting_mono_max = -math.inf
         self.recoveries = Recoveries()
         self.revision = 0
         """Incremented when a failure begins to count, or ends, although no vote has changed."""
@@ -112,7 +117,10 @@ class FailureClocks:
 
     def of(self, name: str) -> Mapping[str, FailureClock]:
         """Return the clocks of a name, by address."""
-        return self._by_name.get(name, _NO_FAILURES)
+        if name not in self._by_name:
+            return _NO_FAILURES
+        self._apply_stalls(name)
+        return self._by_name[name]
 
     def last_seen_down(self, name: str) -> set[str]:
         """Return a name's addresses whose last majority, in whichever process, was against them."""
@@ -138,6 +146,7 @@ class FailureClocks:
         if not (DOWN in cast_states or stored or lb.name in self._by_name):
             return math.inf
         clocks = self._by_name.setdefault(lb.name, {})
+        self._apply_stalls(lb.name)
         for address, old_clock in list(clocks.items()):
             if now.mono >= old_clock.expires_mono or (old_clock.is_copy and address not in stored):
                 del clocks[address]
@@ -152,13 +161,18 @@ class FailureClocks:
                 grace_ends.pop(address, None)
                 _confirm(clocks, address, stored.get(address), now).is_copy = False
             if address in clocks and confirmed[address] == DOWN:
-                clocks[address].resume(now)
+                self._resume(clocks[address], now)
             elif address in clocks:
                 clocks[address].pause("anchors" if state == DOWN else "unknown", now)
         due_mono = self._count_remembered(lb.name, cast, stored, grace_ends, now)
         if not clocks:
-            del self._by_name[lb.name]
+            self._forget(lb.name)
         return min([due_mono, *(clock.expires_mono for clock in clocks.values())])
+
+    def _resume(self, clock: FailureClock, now: Now) -> None:
+        if clock.counting_mono is None:
+            clock.resume(now)
+            self._counting_mono_max = max(self._counting_mono_max, now.mono)
 
     def _current_rows(
         self, name: str, stored: Mapping[str, StoredFailure], now: Now
@@ -204,6 +218,7 @@ class FailureClocks:
     def configure(self, lbs_by_name: Mapping[str, LoadBalancer], now: Now) -> Iterator[None]:
         """Pause the clocks of the addresses that have no checks, and delete the expired ones."""
         for name, clocks in list(self._by_name.items()):
+            self._apply_stalls(name)
             lb = lbs_by_name.get(name)
             checked = {e.address for e in (*lb.endpoints, *lb.removed)} if lb else set()
             for address, clock in list(clocks.items()):
@@ -217,7 +232,7 @@ class FailureClocks:
                 if lb is None:
                     clock.confirmed_mono = None
             if not clocks:
-                del self._by_name[name]
+                self._forget(name)
             yield
         self.recoveries.retain_only(lbs_by_name)
         self._grace_ends_by_name = {
@@ -227,13 +242,32 @@ class FailureClocks:
         }
 
     def discount_stall(self, stalled_s: float, now: Now) -> None:
-        """Exclude a stall of the event loop from `down-after`."""
-        for clocks in self._by_name.values():
-            for clock in clocks.values():
-                if clock.counting_mono is not None:
-                    clock.counting_mono = min(now.mono, clock.counting_mono + stalled_s)
-                    if "stall" not in clock.interruptions:
-                        clock.interruptions |= {"stall"}
+        """Exclude a stall of the event loop from `down-after`.
+
+        A process that is short of CPU stalls several times a second, so a name's clocks catch up
+        only when they are used, unless the stall could move one of them into the future.
+        """
+        self._stalled_s += stalled_s
+        self._counting_mono_max += stalled_s
+        if self._counting_mono_max > now.mono:
+            self._counting_mono_max = now.mono
+            for name in self._by_name:
+                self._apply_stalls(name)
+
+    def _apply_stalls(self, name: str) -> None:
+        """Exclude the stalls from a name's clocks that have occurred since they were last used."""
+        stalled_s = self._stalled_s - self._applied_stalled_s_by_name.get(name, 0.0)
+        if not stalled_s:
+            return
+        self._applied_stalled_s_by_name[name] = self._stalled_s
+        for clock in self._by_name[name].values():
+            if clock.counting_mono is not None:
+                clock.counting_mono = min(self._counting_mono_max, clock.counting_mono + stalled_s)
+                clock.interruptions |= {"stall"}
+
+    def _forget(self, name: str) -> None:
+        del self._by_name[name]
+        self._applied_stalled_s_by_name.pop(name, None)
 
 
 def _confirm(
