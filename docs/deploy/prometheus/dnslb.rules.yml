@@ -412,8 +412,8 @@ groups:
             {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}A withdrawal from
             {{ $labels.subject }} is awaiting approval ({{ $labels.job }}){{ end }}
           description: >-
-            {{ if not $labels.headline }}Unhealthy endpoints stay in DNS until you approve the
-            change. {{ end }}{{ $labels.cause }}
+            {{ if not $labels.headline }}Unhealthy endpoints stay in DNS while the change is
+            held. {{ end }}{{ $labels.cause }}
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
