@@ -636,9 +636,9 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
 
 _NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
 _DEFAULT_HINT = " or, as the default for all names, above the first table"
-_NAME_HINT = (
+MISPLACED_NAME_HINT = (
     "; a key belongs to the last table header above it, so to add a name, "
-    "move this line directly below [lb]"
+    "move this line directly below [lb], and add that header if the file has none"
 )
 
 
@@ -649,7 +649,7 @@ def unknown_key_hint(key: str, known_keys: Collection[str]) -> str:
     ``known_keys``.
     """
     if "." in key and not typo_hint(key, known_keys):
-        return _NAME_HINT
+        return MISPLACED_NAME_HINT
     if hint := steering_hint(key):
         return hint
     for location, table_keys in _KEYS_BY_TABLE.items():

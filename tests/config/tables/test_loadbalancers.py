@@ -351,6 +351,8 @@ def test_min_published_is_a_number_or_a_share(loader: ConfigLoader) -> None:
     ("endpoint_toml", "message"),
     [
         ('""', "invalid endpoint '': expected protocol://address:port"),
+        ('"192.0.2.1, 192.0.2.2"', "invalid endpoint '192.0.2.1, 192.0.2.2': quote each address"),
+        ('"192.0.2.1 2001:db8::1"', "invalid endpoint '192.0.2.1 2001:db8::1': quote each address"),
         ('"192.0.2.1:80"', "'192.0.2.1:80' has no protocol; write tcp://192.0.2.1:80"),
         (
             '"gopher://192.0.2.1:70"',

@@ -85,6 +85,7 @@ BAD_LINES = [
     ('web3 = "192.0.2.3"', "expected a list of endpoints"),
     ('Web3 = ["192.0.2.3"]', "lower-case"),
     ('3web = ["192.0.2.3"]', "starts with a letter"),
+    ('"new.example.org" = ["192.0.2.3"]', "move this line directly below [lb]"),
     ('all = ["192.0.2.3"]', "reserved"),
     ('path = "/ready"', 'path is a key of [lb."NAME"]'),
     ('fallback = ["192.0.2.3"]', 'fallback is a key of [lb."NAME"]'),
