@@ -160,6 +160,7 @@ def test_incidents_say_when_there_is_no_history(served, cli):
 def test_piped_incidents_point_to_servers_on_standard_error(served, cli):
     _, output, error = cli.ctl("incidents")
     assert "dnslbctl servers" in error
+    assert "dnslbctl status" in error
     assert "dnslbctl servers" not in output
 
 
