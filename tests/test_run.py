@@ -247,6 +247,19 @@ def test_failure_without_the_optional_programs_fails_the_run(
     assert "FAILED: pytest without the optional programs\n" in result.stdout
 
 
+def test_long_run_plays_the_ordinary_days_after_the_other_tests(
+    machine: FakeMachine, checkout: Path
+) -> None:
+    days = "tests/system/reference/test_ordinary_days.py"
+    assert (ROOT / days).exists()
+    machine.add_program("python", f'echo "$*"; case "$*" in *" {days}") exit 1 ;; esac')
+    result = machine.run("--long", root=checkout, DNSLB_TEST_PYTHON="python")
+    runs = [line.split() for line in result.stdout.splitlines() if line.startswith("-m pytest -n")]
+    assert [arguments[-1] for arguments in runs] == [f"--ignore={days}", days]
+    assert result.returncode == 1
+    assert "FAILED: ordinary days\n" in result.stdout
+
+
 def test_quick_run_installs_no_system_package_even_as_root(machine: FakeMachine) -> None:
     result = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
     assert "install the package python3-venv" in result.stderr
