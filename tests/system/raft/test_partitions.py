@@ -11,6 +11,7 @@ import random
 import re
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -58,14 +59,17 @@ class MultiHostDeployment:
         hosts_by_member = {name: netns_by_host[name].host for name in MEMBERS}
         self.cluster.cert_paths_by_member = make_pki(tmp_path / "pki", *MEMBERS, **hosts_by_member)
         self.foreign_records = self.dns_setup.foreign()
-        self.cluster.bootstrap()
-        self.cluster.wait(lambda: len(self.dns_setup.values(WWW)) == 3)
-        self.observer = DnsObserver(self.dns_setup.named, WWW, ZONE, self.cluster.endpoints)
-        self.wait(lambda: self.observer.is_settled)
+        with ExitStack() as cleanup:
+            cleanup.callback(self.cluster.close)
+            self.cluster.bootstrap()
+            self.cluster.wait(lambda: len(self.dns_setup.values(WWW)) == 3)
+            self.observer = DnsObserver(self.dns_setup.named, WWW, ZONE, self.cluster.endpoints)
+            cleanup.callback(self.observer.close)
+            self.wait(lambda: self.observer.is_settled)
+            self._cleanup = cleanup.pop_all()
 
     def close(self) -> None:
-        self.observer.close()
-        self.cluster.close()
+        self._cleanup.close()
 
     def wait(self, condition: Callable[[], bool]) -> None:
         def check_invariants_and_condition() -> bool:
