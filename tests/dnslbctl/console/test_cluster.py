@@ -358,6 +358,11 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
 
 def check_reconnect(tmux: Tmux, cluster: Cluster) -> None:
     """Kill the watched member, and restart it."""
+    # A cursor that has not been moved follows the first row, which changes during the restart.
+    tmux.send_keys("Down")
+    tmux.wait_text(">   192.0.2.2 ")
+    tmux.send_keys("Up")
+    tmux.wait_text(">   192.0.2.1 ")
     cluster.stop("m1")
     tmux.wait_text("STALE", "NO CONNECTION", "‖ drained")
     tmux.send_keys("d")
