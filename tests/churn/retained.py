@@ -39,6 +39,7 @@ _SMALL_LIMITS = {
     "dnslb.daemon.observe.event_log.EventLog.__init__.__defaults__": (50,),
     "dnslb.decide.status.balancer_views._DECISIONS_KEPT_MAX": 4,
     "dnslb.decide.status.change_history.FINISHED_CHANGES_MAX": 20,
+    "dnslb.decide.zones.work_queues._STALE_ENTRIES_MAX": 4,
     "dnslb.election.raft.member_assembly.RaftSettings": partial(
         RaftSettings, compact_after=RAFT_ENTRIES_PER_SNAPSHOT, keep_entries=10
     ),
