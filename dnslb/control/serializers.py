@@ -153,8 +153,8 @@ def status_message(
         "server_names": dict(status.server_by_address),
         "server_groups": {group: list(names) for group, names in status.servers_by_group.items()},
     }
-    key: _OmittedIfEmpty
-    for key in get_args(_OmittedIfEmpty):
+    optional_keys: tuple[_OmittedIfEmpty, ...] = get_args(_OmittedIfEmpty)
+    for key in optional_keys:
         if not message[key]:
             del message[key]
     return message
