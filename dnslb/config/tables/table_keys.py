@@ -637,7 +637,7 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
 _NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
 _DEFAULT_HINT = " or, as the default for all names, above the first table"
 MISPLACED_NAME_HINT = (
-    "; a key belongs to the last table header above it, so to add a name, "
+    "; a key belongs to the last table header above it, so to add a load balancer, "
     "move this line directly below [lb], and add that header if the file has none"
 )
 
