@@ -54,7 +54,8 @@ class BulkOverrideForm(PreviewedForm):
     ) -> FormEvaluation:
         """Build a separate request for each endpoint or server."""
         requests = [
-            build_row_request(values, command, insist=command in forced) for command in commands
+            build_row_request(values, command, is_confirmed=command in forced)
+            for command in commands
         ]
         suffix = f"\n# and the same for {len(requests) - 1} more" if len(requests) > 1 else ""
         row_requests = tuple(row_request for row_request, _ in requests)
