@@ -14,6 +14,7 @@ from dnslb import __version__
 from tests.repository import ROOT
 
 VERSION_PATTERN = r"(\d+\.\d+\.\d+)"
+DATE_PATTERN = r"\d{4}-\d\d-\d\d"
 PATTERN_BY_GLOB = {
     "dnslbctl/__init__.py": rf'__version__ = "{VERSION_PATTERN}"',
     "docs/deploy/helm/dnslb/Chart.yaml": rf"(?m)^(?:version|appVersion): {VERSION_PATTERN}",
@@ -39,7 +40,10 @@ def test_copies_of_the_version_match_the_source(file_glob: str) -> None:
 def test_changelog_starts_with_this_version_and_has_at_most_15_lines_per_release() -> None:
     _, *sections = (ROOT / "docs/CHANGELOG.md").read_text().split("\n## ")
     notes_by_version = dict(section.split("\n\n", 1) for section in sections)
-    assert next(iter(notes_by_version)) == __version__
+    newest, *earlier = notes_by_version
+    assert re.fullmatch(rf"{re.escape(__version__)} \((unreleased|{DATE_PATTERN})\)", newest)
+    for heading in earlier:
+        assert re.fullmatch(rf"{VERSION_PATTERN} \({DATE_PATTERN}\)", heading)
     assert [
         version for version, text in notes_by_version.items() if len(text.splitlines()) > 15
     ] == []

@@ -37,6 +37,11 @@ NEW_NAME_BY_OLD = {
 """Today's names of functions that the releases know by another name."""
 
 
+def is_at_least(release: str, minimum: str) -> bool:
+    """Compare two versions by their numbers. A release's environment may lack `packaging`."""
+    return tuple(map(int, release.split("."))) >= tuple(map(int, minimum.split(".")))
+
+
 def find_symbol(name: str, *modules: str) -> Any:
     """Return a function or class from the first module that has it; releases moved them."""
     for module in modules:
@@ -67,7 +72,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
         "stored": {lb.name: digest_lb(lb).hex() for lb in lbs},
         "monitor ids": {lb.name: [endpoint.monitor.id for endpoint in lb.endpoints] for lb in lbs},
     }
-    if release >= "0.3.0":
+    if is_at_least(release, "0.3.0"):
         digests_by_kind["parts"] = find_symbol("parts_of", "config.digests", "config.parts")(config)
     return digests_by_kind
 
@@ -75,7 +80,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
 def provider_digests(release: str) -> dict[str, str]:
     digests_by_provider = {}
     for provider, settings in SETTINGS_BY_PROVIDER.items():
-        if release >= ("0.3.0" if provider == "powerdns" else "0.2.0"):
+        if is_at_least(release, "0.3.0" if provider == "powerdns" else "0.2.0"):
             path = Path("provider.toml")
             path.write_text(f'provider = "{provider}"\nowner-id = "o"\n{settings}\n')
             config = load_test_config(path, "-election", "singleton")
@@ -110,7 +115,7 @@ def change_ids(release: str) -> dict[str, str]:
         "change": change_id(zone, changes[0]),
         "held change": find_symbol("held_id", *guard_modules)("guard", zone, key, two_addresses, 3),
     }
-    if release >= "0.2.0":
+    if is_at_least(release, "0.2.0"):
         net_change = find_symbol("NetChange", *apply_modules)(
             zone, *key, two_addresses, one_address, 30
         )
@@ -124,7 +129,9 @@ def compute_digests(release: str) -> dict[str, object]:
         Path("ca.pem").write_text((DIGESTS_DIR / "ca.pem").read_text())
         Path("tsig.key").touch(0o600)
         Path("tsig.key").write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
-        paths = [path for path in sorted(DIGESTS_DIR.glob("*.toml")) if path.stem <= release]
+        paths = [
+            path for path in sorted(DIGESTS_DIR.glob("*.toml")) if is_at_least(release, path.stem)
+        ]
         return {
             **{path.name: cluster_digests(path, release) for path in paths},
             "providers": provider_digests(release),

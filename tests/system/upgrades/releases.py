@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO
 
 import pytest
+from packaging.version import Version
 
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import EXIT_S_MAX, REPO_ROOT
@@ -31,6 +32,7 @@ COMMIT_BY_RELEASE = {
     "0.6.0": "17319d4848bfdb52efd90b31c3ab67659922b1f2",
     "0.7.0": "e06fd5052508a2f38b1055082d648c31f25893d4",
     "0.8.0": "f01a70095a3e64270622291b3c636df00d19c344",
+    "0.9.0": "77acd33ff629c45bcb02a9060650069acb4bb5a3",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
@@ -69,7 +71,7 @@ class Release:
         modules = ("dnslb.cli.main", "dnslb.election.raft.consensus.lease")
         if self.name == "0.1.0":
             modules = ("dnslb.daemon.main", "dnslb.election.raft.timings")
-        elif self.version < "0.4.0":
+        elif Version(self.version) < Version("0.4.0"):
             modules = ("dnslb.cli.main", "dnslb.election.raft.lease")
         # With -c and -m, Python imports from the working directory first.
         command = [sys.executable, "-c", _DAEMON, *modules, *argv]
