@@ -46,7 +46,7 @@ def entry_check_url(balancer: Balancer, entry: ServerEntry) -> str:
     return f"{name.check}://{f'[{host}]' if ':' in host else host}:{check_port(entry)}"
 
 
-def _render_toml(settings: dict[str, object]) -> str:
+def render_toml(settings: dict[str, object]) -> str:
     return "".join(f"{key} = {_render_toml_value(value)}\n" for key, value in settings.items())
 
 
@@ -63,24 +63,35 @@ def write_config_files(
 ) -> None:
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
+    lb_toml = _render_load_balancer_tables(truth, directory)
+    write_member_files(truth, directory, settings_by_provider, lb_toml)
+
+
+def write_member_files(
+    truth: GroundTruth,
+    directory: Path,
+    settings_by_provider: Mapping[Provider, dict[str, object]],
+    lb_toml: str,
+) -> None:
+    """Write the members' files, which end with the tables in ``lb_toml``."""
     tables_toml = "".join(
         _render_provider_toml(*provider_and_settings)
         for provider_and_settings in settings_by_provider.items()
     )
     tables_toml += f'[notify]\nwebhook = "{receiver.URL}"\n'
-    tables_toml += _render_load_balancer_tables(truth, directory)
+    tables_toml += lb_toml
     for member in truth.scenario.member_ids:
         if member != truth.outdated_member:
             settings = _member_settings(truth.scenario, directory, member)
             settings |= _agent_settings(truth.scenario, directory, member)
-            (directory / f"{member}.toml").write_text(_render_toml(settings) + tables_toml)
+            (directory / f"{member}.toml").write_text(render_toml(settings) + tables_toml)
 
 
 def _render_provider_toml(provider: Provider, settings: dict[str, object]) -> str:
     if not provider.name:
-        return _render_toml({"provider": provider.kind} | settings)
+        return render_toml({"provider": provider.kind} | settings)
     table = {"type": provider.kind, "zones": list(provider.zones)} | settings
-    return f"[provider.{provider.name}]\n{_render_toml(table)}"
+    return f"[provider.{provider.name}]\n{render_toml(table)}"
 
 
 def member_address(member: str) -> str:
@@ -143,12 +154,12 @@ def _render_load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
             settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
             if balancer.name.source in ("static", "table"):
                 settings["endpoints"] = _grouped_endpoints(truth.scenario, balancer, groups)
-            text += f'[lb."{fqdn}"]\n{_render_toml(settings)}'
+            text += f'[lb."{fqdn}"]\n{render_toml(settings)}'
     for domain, names in truth.scenario.names_by_domain.items():
         settings = declarations.discover_table_settings(truth.scenario, domain, directory)
-        text += f'[discover."{domain}"]\n{_render_toml(settings | _policy_settings(names[0]))}'
+        text += f'[discover."{domain}"]\n{render_toml(settings | _policy_settings(names[0]))}'
     for index, group in enumerate(groups):
-        text += f"[servers.group{index}]\n{_render_toml(group)}" if group else ""
+        text += f"[servers.group{index}]\n{render_toml(group)}" if group else ""
     return text
 
 

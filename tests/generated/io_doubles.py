@@ -131,10 +131,13 @@ class FakeCheckBackend:
         self._active_checks.append(check)
         return check
 
+    def _state_of(self, monitor: Monitor, address: str) -> str:
+        return self._truth.state_seen_by(self._agent, server_at(address))
+
     def _schedule_result(self, check: _FakeCheck, monitor: Monitor, address: str) -> float:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
-        server_state = self._truth.state_seen_by(self._agent, server)
+        server_state = self._state_of(monitor, address)
         if self._truth.are_agents_lost:
             server_state = "unroutable"
         is_request = server_state == "up" and monitor.protocol in ("http", "https")
@@ -155,7 +158,8 @@ class FakeCheckBackend:
         if isinstance(target, CheckResult):
             check.result, check.due_at = target, trio.current_time()
         else:
-            self._schedule_result(check, monitor, target.addresses[0])
+            working = (a for a in target.addresses if self._state_of(monitor, a) == "up")
+            self._schedule_result(check, monitor, next(working, target.addresses[0]))
         self._wake()
 
     async def wait(self) -> None:

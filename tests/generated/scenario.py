@@ -37,7 +37,7 @@ class Provider(NamedTuple):
     zones: tuple[str, ...]
 
 
-class _CompactRepr:
+class CompactRepr:
     def __repr__(self) -> str:
         non_default_fields = [
             f"{field.name}={getattr(self, field.name)!r}"
@@ -48,7 +48,7 @@ class _CompactRepr:
 
 
 @dataclass(frozen=True, repr=False)
-class Name(_CompactRepr):
+class Name(CompactRepr):
     """A load balancer. Servers are numbered from 1."""
 
     label: str
@@ -90,7 +90,7 @@ class Name(_CompactRepr):
 
 
 @dataclass(frozen=True, repr=False)
-class Step(_CompactRepr):
+class Step(CompactRepr):
     """One event for `ScenarioRunner` or one of its step handlers; skipped if inapplicable."""
 
     action: str
@@ -109,7 +109,7 @@ class Step(_CompactRepr):
 
 
 @dataclass(frozen=True, repr=False)
-class Scenario(_CompactRepr):
+class Scenario(CompactRepr):
     """An installation and its steps. ``seed`` decides task order, jitter and nonces."""
 
     seed: int
@@ -245,9 +245,9 @@ def record_type(value: str) -> str:
     return "AAAA" if ":" in value else "A" if value[0].isdigit() else "CNAME"
 
 
-def parse_scenario(text: str) -> Scenario:
-    """Return the scenario whose `repr` is ``text``."""
-    classes_by_name = {cls.__name__: cls for cls in (Scenario, Name, Step)}
+def parse_scenario(text: str, classes: tuple[type, ...] = (Scenario, Name, Step)) -> Any:
+    """Return the scenario whose `repr` is ``text``, and which consists of ``classes``."""
+    classes_by_name = {cls.__name__: cls for cls in classes}
 
     def evaluate_node(node: ast.expr) -> Any:
         if isinstance(node, ast.Call):

@@ -178,7 +178,17 @@ class Simulation(trio.abc.HostnameResolver):
             provider: simulator.settings
             for provider, simulator in self._simulators_by_provider.items()
         }
+        self._write_config_files(settings_by_provider)
+
+    def _write_config_files(self, settings_by_provider: dict[Provider, dict[str, object]]) -> None:
         config_files.write_config_files(self.truth, self.directory, settings_by_provider)
+
+    def open_check_backend(self, *arguments: Any) -> io_doubles.FakeCheckBackend:
+        return io_doubles.FakeCheckBackend(self.truth, *arguments)
+
+    async def play(self, log: Log) -> None:
+        """Perform the scenario's steps. Raises `Violation`."""
+        await ScenarioRunner(self.truth, self, log).run()
 
     def instance(self, member: str) -> Instance:
         return self._processes_by_member[member].instance
@@ -289,7 +299,6 @@ def _scenario_directory(seed: int) -> Iterator[Path]:
 def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
     rng = random.Random(simulation.scenario.seed)
-    checks_factory = partial(io_doubles.FakeCheckBackend, simulation.truth)
     replacements = {
         "time.time": lambda: START_WALL + clock.current_time(),
         "os.pwrite": simulation.disk.pwrite,
@@ -324,7 +333,10 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.sources.prober.prober.Prober": partial(
-            Prober, open_backend=checks_factory, trust=io_doubles.EmptyTrustStore(), concurrency=512
+            Prober,
+            open_backend=simulation.open_check_backend,
+            trust=io_doubles.EmptyTrustStore(),
+            concurrency=512,
         ),
     }
     random.seed(rng.random())
@@ -365,7 +377,11 @@ class _LogHandler(logging.Handler):
             self._truth.logged_alerts.append(alert)
 
 
-def run_scenario(scenario: Scenario, log: Log | None = None) -> None:
+def run_scenario(
+    scenario: Scenario,
+    log: Log | None = None,
+    make_simulation: Callable[[GroundTruth, Path], Simulation] = Simulation,
+) -> None:
     """Run a scenario. Raises `Violation`, or whatever ended a member."""
     clock = io_doubles.JumpingClock()
     truth = GroundTruth(scenario, clock.current_time)
@@ -379,7 +395,7 @@ def run_scenario(scenario: Scenario, log: Log | None = None) -> None:
         trio.socket.set_custom_hostname_resolver(simulation)
         async with trio.open_nursery() as simulation.nursery:
             try:
-                await ScenarioRunner(truth, simulation, timed_log).run()
+                await simulation.play(timed_log)
             except Violation as violation:
                 timed_log(f"VIOLATION {violation}")
                 return violation
@@ -391,7 +407,7 @@ def run_scenario(scenario: Scenario, log: Log | None = None) -> None:
     logger.handlers, logger.propagate = [handler], False
     logger.setLevel(logging.INFO if log else logging.WARNING)
     with _scenario_directory(truth.scenario.seed) as directory:
-        simulation = Simulation(truth, directory)
+        simulation = make_simulation(truth, directory)
         with patched_io(simulation, clock):
             violation = trio.run(main, simulation, clock=clock)
     if handler.internal_error:
