@@ -250,6 +250,43 @@ while [ -e restarting ]; do sleep 0.05; done
 """Commands for dns1 run here. A restart waits for the test, which plays the server."""
 
 
+def test_scheduled_maintenance_runs_only_after_a_successful_drain(tmp_path: Path) -> None:
+    (crontab,) = [text for text in code_blocks("docs/guides/servers.md", "text") if "* *" in text]
+    path_line, entry = crontab.splitlines()
+    *_schedule, user, command = entry.split(maxsplit=6)
+    assert user == "root"
+    assert "/usr/local/bin" in path_line, "cron's own PATH lacks a manual installation"
+    instance = DaemonHarness(tmp_path, endpoints=2, ttl=1)
+    with instance.config.open("a") as config:
+        config.write('[servers.web]\nweb1 = ["192.0.2.1"]\nweb2 = ["192.0.2.2"]\n')
+    script = f"""
+        dnslbctl() {{ {DAEMON_COMMAND[0]} -m dnslbctl --socket '{instance.socket}' "$@"; }}
+        ssh() {{ echo "patched $1"; }}
+    """
+
+    def run_job(server: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["sh", "-c", script + command.replace("web1", server)],
+            cwd=ROOT,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_TIMEOUT_S,
+            check=False,
+        )
+
+    try:
+        instance.start()
+        instance.wait_octets("1", "2")
+        assert run_job("web1").stdout.endswith("patched web1\n")
+        job_of_last_server = run_job("web2")
+        assert job_of_last_server.returncode == 1
+        assert "patched" not in job_of_last_server.stdout
+        assert instance.zone_octets() == {"2"}
+    finally:
+        instance.close()
+
+
 def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
     script = code_blocks("docs/guides/servers.md", "sh")[0]
     script = script.replace("--timeout 60", "--timeout 1")
