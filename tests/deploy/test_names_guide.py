@@ -39,7 +39,10 @@ def _code_blocks(language: str) -> list[str]:
 
 (GRANT_ACCESS_SCRIPT,) = _code_blocks("sh")
 TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
-INGRESS_YAML, RBAC_RULES_YAML, HELM_VALUES_YAML = _code_blocks("yaml")
+INGRESS_YAML, HELM_VALUES_YAML = _code_blocks("yaml")
+RBAC_ROLE, RBAC_BINDING = yaml.safe_load_all(
+    (ROOT / "docs/deploy/kubernetes/discover-rbac.yaml").read_text()
+)
 (EVENTS_SESSION,) = _code_blocks("console")
 (NAMES_JSON,) = _code_blocks("json")
 SHOP_NAME = "shop.apps.example.org"
@@ -91,7 +94,7 @@ def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: 
     (values_file := tmp_path / "values.yaml").write_text(HELM_VALUES_YAML)
     objects = render_chart("--values", str(values_file))
     granted_rules = [rule for manifest in objects for rule in manifest.get("rules", ())]
-    assert _permissions(granted_rules) == _permissions(yaml.safe_load(RBAC_RULES_YAML))
+    assert _permissions(granted_rules) == _permissions(RBAC_ROLE["rules"])
     (cluster_role,) = (manifest for manifest in objects if manifest["kind"] == "ClusterRole")
     assert "k8s://*/ingresses" in TWO_CLUSTERS_TOML
     assert ("networking.k8s.io", "ingresses", "list") in _permissions(cluster_role["rules"])
@@ -101,11 +104,8 @@ def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: 
     ]
 
 
-def test_manifest_grants_the_listed_rules() -> None:
-    manifest_text = (ROOT / "docs/deploy/kubernetes/discover-rbac.yaml").read_text()
-    role, binding = yaml.safe_load_all(manifest_text)
-    assert role["rules"] == yaml.safe_load(RBAC_RULES_YAML)
-    assert binding["roleRef"]["name"] == role["metadata"]["name"]
+def test_manifest_binds_its_role() -> None:
+    assert RBAC_BINDING["roleRef"]["name"] == RBAC_ROLE["metadata"]["name"]
 
 
 @pytest.fixture
@@ -191,7 +191,7 @@ def _newest_event(kube: KubeNamespace, kind: str) -> str:
 
 
 def _add_route_sources(harness: DaemonHarness, clusters: list[KubeNamespace]) -> None:
-    patch = json.dumps({"rules": yaml.safe_load(RBAC_RULES_YAML)})
+    patch = json.dumps({"rules": RBAC_ROLE["rules"]})
     for kube in clusters:
         result = kube.run("kubectl", "patch", "clusterrole", "dnslb-reader", "--patch", patch)
         assert result.returncode == 0, result.stderr
