@@ -76,6 +76,8 @@ class ZoneContents:
     """Whether the apex may have a proxied CNAME, for which the service returns addresses."""
     ttl_min: int = 0
     """See `ZoneReading.ttl_min`."""
+    is_proxy_paused: bool = False
+    """See `ZoneReading.is_proxy_paused`."""
 
 
 @dataclass(frozen=True, slots=True)

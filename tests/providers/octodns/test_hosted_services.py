@@ -6,7 +6,13 @@ from typing import Any
 
 import pytest
 
-from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.errors import (
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
 from dnslb.model.caches import SPARE_ENTRIES_MAX
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
@@ -223,6 +229,27 @@ async def test_proxied_name_stays_proxied_across_restarts(
         await cloudflare_harness.publish(WWW, *addresses)
         assert cloudflare_harness.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
         assert (await cloudflare_harness.read()).proxied == {WWW}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["operator", "health"])
+async def test_only_a_drain_needs_a_new_read_after_the_zone_was_paused(
+    cloudflare_harness: HostedHarness[Cloudflare], cause
+) -> None:
+    harness = cloudflare_harness
+    harness.api.add(WWW, IP_1, proxied=True)
+    await harness.publish(WWW, IP_1, IP_2)
+    reading = await harness.read()
+    assert not reading.is_proxy_paused
+    key = RRsetKey(WWW, "A")
+    change = Change(key, reading.rrsets[key], address_rrset(WWW, IP_2), "test", cause)
+    harness.api.zones[0]["paused"] = True
+    if cause == "operator":
+        with pytest.raises(ProviderConflict, match="was paused"):
+            await apply_plan(harness.provider, Plan(ZONE, (change,), 1))
+        assert (await harness.read()).is_proxy_paused
+    await apply_plan(harness.provider, Plan(ZONE, (change,), 1))
+    assert harness.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
 
 
 async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(

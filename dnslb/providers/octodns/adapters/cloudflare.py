@@ -31,6 +31,7 @@ class CloudflareAdapter(Adapter):
         super().__init__(octodns_provider)
         self._records: dict[str, ApiRecord] = {}
         """The A, AAAA and CNAME records at managed names, by id; kept up to date during a write."""
+        self._paused_zone_ids: set[str] = set()
         self._original_request = self.patch_method(octodns_provider, "_try_request", self._request)
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         self.patch_method(octodns_provider, "_change_keyer", lambda change: change.new is None)
@@ -50,11 +51,13 @@ class CloudflareAdapter(Adapter):
             # One proxied record makes Cloudflare proxy all addresses of the name.
             is_proxied = any(record.get("proxied") for record in records)
             self.remember_attributes(name, by_address, is_proxied)
+        zone_id = self.provider.zones.get(zone.name, {}).get("id")
         return replace(
             contents,
             # With pagerules = true, octoDNS presents page rules as URLFWD records; ignore them.
             records=[record for record in contents.records if record.rtype != "URLFWD"],
             proxied=frozenset(name for name in names if self._is_proxied(name)),
+            is_proxy_paused=zone_id in self._paused_zone_ids,
         )
 
     def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
@@ -79,7 +82,11 @@ class CloudflareAdapter(Adapter):
         if method == "DELETE" and record is not None:
             self._transfer_proxy_flag(path.rpartition("/")[0], record)
             del self._records[record["id"]]
-        return self._original_request(method, path, **options)
+        response = self._original_request(method, path, **options)
+        if (method, path) == ("GET", "/zones"):
+            # The class lists the zones for every read, but discards this field.
+            self._paused_zone_ids |= {z["id"] for z in response["result"] if z.get("paused")}
+        return response
 
     def _create_record(self, path: str, body: ApiRecord) -> Any:
         name = body["name"]
