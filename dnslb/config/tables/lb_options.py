@@ -118,6 +118,13 @@ class MonitorOptions(NamedTuple):
         return self.command if url.startswith(f"{EXEC}:") else self.common
 
 
+_NO_REDIS_LOGIN_WARNING = (
+    "is not sent to Redis, because this load balancer has an HTTP check or endpoints-from. If "
+    "Redis requires a login, its check cannot see errors such as LOADING; list only redis:// "
+    "endpoints to log in there"
+)
+
+
 class _RedisLoginKeys:
     """Declares ``user`` and ``password`` as the Redis login; see `_is_redis_login`."""
 
@@ -334,6 +341,8 @@ class OptionReader:
                         "cannot be used for both a Redis role check and an HTTP check in the same "
                         "load balancer",
                     )
+            elif key == "password" and "redis" in check_kinds:
+                self.problems.warn(origin.where(key), _NO_REDIS_LOGIN_WARNING)
             elif lb_key.owner in requirements_by_owner:
                 applicable_checks, reason = requirements_by_owner[lb_key.owner]
                 if not applicable_checks:

@@ -17,6 +17,7 @@ from dnslb.discovery.kubernetes.source_url import NAMESPACE_PATTERN
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.balancers.site_names import to_site
+from dnslb.model.checks.service_protocols import service_of_url
 from dnslb.model.names import to_name
 from dnslb.model.typo_hints import typo_hint
 from dnslb.net.system.yaml_nodes import Node, ParseDeadline, YamlFile
@@ -134,6 +135,20 @@ class TargetGroupReader:
             return parse("" if node.is_null else _short_text(node))
         except InvalidValue as error:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
+
+    def warn_if_service_scheme(self, target: Node) -> None:
+        """Warn about a scheme such as ``smtp://``, which suggests more than a test of the port.
+
+        A service check could fail a target that passes today, so the meaning cannot change.
+        """
+        if (service := service_of_url(_short_text(target))) is None:
+            return
+        condition = ", unless its load balancer sets role" if service == "redis" else ""
+        self._warn_converted(
+            target,
+            f"this target gets a TCP check instead of the {service} check{condition}; "
+            "list it in endpoints, or write tcp:// and the port to stop this warning",
+        )
 
     def _index_by_key(self, mapping_node: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
         nodes_by_key: dict[str, Node] = {}

@@ -138,6 +138,7 @@ def group_targets(
     address, priority, site = reader.read_labels(entries.get("labels"))
     for node in targets_node.items:
         name, target = reader.parse_value(node, _parse_target)
+        reader.warn_if_service_scheme(node)
         yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
 
 

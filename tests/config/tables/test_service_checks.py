@@ -124,6 +124,9 @@ def test_http_password_is_never_sent_to_redis(loader: ConfigLoader) -> None:
     assert (
         load_wire_monitors(loader, f'{mixed_toml}user = "a"').monitors.monitors[0].password is None
     )
+    assert "is not sent to Redis" in "".join(
+        map(str, loader.load(f'{LB}{mixed_toml}user = "a"').warnings)
+    )
     (problem,) = loader.problems(f'{LB}{mixed_toml}role = "primary"')
     assert problem.endswith("both a Redis role check and an HTTP check in the same load balancer")
 

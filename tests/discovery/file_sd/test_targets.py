@@ -132,6 +132,15 @@ def test_ignored_keys_and_converted_sites_warn_and_keep_the_targets(
     )
 
 
+def test_service_scheme_stays_a_tcp_check_with_a_notice() -> None:
+    warnings = []
+    text = "- targets: ['SMTP://10.1.0.2:8081', 'tcp://10.1.0.2:8081']"
+    assert parse_targets("f", text, warnings.append) == (PLAIN_TARGET,)
+    [warning] = warnings
+    assert warning.text.startswith("f:1: this target gets a TCP check instead of the smtp check;")
+    assert not warning.is_ignored
+
+
 def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:
     path = tmp_path / "web.yml"
     text = "- targets: ['10.1.0.2:8081']\r\n  labels: {site: Zürich}\r\n"
