@@ -68,8 +68,8 @@ def is_existing_test(name: str) -> bool:
     return any(f"def {name}(" in text for text in TESTS.values())
 
 
-def test_every_scenario_named_in_dangerous_cases_exists() -> None:
-    text = (ROOT / "docs/internals/dangerous-cases.md").read_text()
+def test_every_scenario_named_in_the_safety_rules_exists() -> None:
+    text = (ROOT / "docs/internals/safety.md").read_text()
     name_lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
     names = [
         scenario for name_list in name_lists for scenario in CODE_SPAN_PATTERN.findall(name_list)
