@@ -79,12 +79,13 @@ def render_runbook(kind: Kind, runbook: dict[str, str]) -> str:
     entry = kind.entry
     text = {key: Template(value).substitute(SHARED_SENTENCES) for key, value in runbook.items()}
     action = " ".join(filter(None, (entry.action, text.get("then"))))
+    effect_line = f"- **Effect on clients:** {text['impact']}\n" if "impact" in text else ""
     return (
         f'### <a id="{kind}"></a>{render_title(kind)}: `{kind}`\n\n'
         f"{entry.meaning}\n\n"
         f"- **Severity:** {', '.join(entry.severities)}\n"
         f"{MEMBER_LINE if entry.owner == 'member' else ''}"
-        f"- **Effect on clients:** {text['impact']}\n"
+        f"{effect_line}"
         f"- **Confirm:** {text['confirm']}\n"
         f"- **What to do:** {action}\n"
     )
@@ -126,6 +127,11 @@ def test_every_notified_kind_has_one_runbook():
     assert sorted(name for name, _ in runbooks) == sorted(set(Kind) - set(NOTICES))
     assert {key for _, runbook in runbooks for key in runbook} == {"impact", "confirm", "then"}
     assert [kind for kind in Kind if not kind.entry.action] == []
+
+
+def test_every_critical_kind_states_its_effect_on_clients():
+    runbooks = dict(item for section in RUNBOOKS_BY_SECTION.values() for item in section.items())
+    assert [kind for kind in CRITICAL_KINDS if "impact" not in runbooks[kind]] == []
 
 
 def documented_commands(program: str) -> list[str]:
