@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.decide.controller_sim import make_balancer, make_endpoint
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
 from tests.decide.interruptions import WWW, A, B, healthy_sim
 
 FALLBACK = "192.0.2.99"
@@ -63,3 +63,36 @@ def test_needed_address_still_waits_for_a_configured_up_after():
     assert sim.dns(WWW) == ()
     sim.wait(2)
     assert sim.dns(WWW) == (A,)
+
+
+def bounce(sim, address):
+    sim.vote_all({address: "down"})
+    sim.wait(1)
+    sim.vote_all({address: "up"})
+    sim.wait(1)
+
+
+def test_servers_that_fail_in_turn_return_at_once():
+    sim = healthy_sim(make_balancer(WWW, A, B))
+    for address in (A, B, A):
+        bounce(sim, address)
+    assert sim.dns(WWW) == (B,)
+    for address in (B, A) * 3:
+        bounce(sim, address)
+        assert sim.dns(WWW) == (A, B)
+
+
+@pytest.mark.parametrize(("stable_s", "expected"), [(280, (A, B)), (300, (B,)), (650, (B,))])
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_alternative_is_stable_five_minutes_after_its_flap(stable_s, expected, should_restart):
+    sim = healthy_sim(make_balancer(WWW, A, B))
+    for _ in range(3):
+        sim.wait(10)
+        bounce(sim, B)
+    sim.wait(stable_s)
+    bounce(sim, A)
+    if should_restart:
+        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+        sim.vote_all("up")
+    bounce(sim, A)
+    assert sim.dns(WWW) == expected
