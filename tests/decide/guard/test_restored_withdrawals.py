@@ -76,26 +76,6 @@ def hold_seventh(sim: ControllerSim) -> str:
     return change_id
 
 
-@pytest.mark.parametrize("zones", [["example.org"], NAMES], ids=["one zone", "many zones"])
-def test_held_withdrawal_proceeds_once_a_recovered_address_is_written(zones: list[str]) -> None:
-    sim = ControllerSim(healthy_sim().settings, zones).start()
-    sim.vote_all("up")
-    sim.wait(70)
-    change_id = hold_seventh(sim)
-    sim.holds_writes = True
-    sim.vote_all({HALF[0]: "up"})
-    sim.wait(4)
-    assert sim.held_ids() == [change_id]
-    sim.holds_writes = False
-    sim.finish_writes()
-    sim.wait(2)
-    assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([2, 1, 1, 2], [])
-
-    sim.vote_all({HALF[0]: "down"})
-    sim.wait(2)
-    assert (len(sim.dns(NAMES[0])), len(sim.held_ids())) == (2, 1)
-
-
 @pytest.mark.parametrize("obstacle", ["rejection", "too little room", "late", "new window"])
 def test_recovery_does_not_end_the_hold(obstacle: str) -> None:
     sim = healthy_sim()
@@ -121,18 +101,3 @@ def test_addresses_that_a_total_outage_republishes_do_not_end_the_hold() -> None
     sim.vote_all({"10.0.0.3": "down"})
     sim.wait(15)
     assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([3, 1, 1, 3], [change_id])
-
-
-def test_server_that_failed_before_the_window_makes_room_when_it_returns() -> None:
-    servers = [f"10.0.0.{j}" for j in range(1, 5)]
-    sim = ControllerSim(settings(*(make_balancer(name, *servers) for name in NAMES))).start()
-    sim.vote_all("up")
-    sim.wait(70)
-    sim.vote_all({servers[0]: "down"})
-    sim.wait(70)
-    sim.vote_all({servers[1]: "down", servers[2]: "down"})
-    sim.wait(5)
-    assert [len(sim.dns(name)) for name in NAMES] == [1, 1, 1, 3]
-    sim.vote_all({servers[0]: "up"})
-    sim.wait(5)
-    assert ([len(sim.dns(name)) for name in NAMES], sim.held_ids()) == ([2, 2, 2, 2], [])

@@ -15,8 +15,11 @@ IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
 
 
-def tiered_settings(*addresses: str, total: float = 0.5, **policy_fields: object) -> Settings:
-    """Return ten names that have ``addresses`` in order of priority."""
+def tiered_settings(*addresses: str, total: float = 0.49, **policy_fields: object) -> Settings:
+    """Return ten names that have ``addresses`` in order of priority.
+
+    The limit allows five withdrawals. At 50%, it would not apply to a failed, shared server.
+    """
     hosts = [f"[{a}]" if ":" in a else a for a in addresses]
     endpoints = [make_endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
     lbs = (make_balancer(name, *endpoints, **policy_fields) for name in NAMES)

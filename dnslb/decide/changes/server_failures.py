@@ -1,0 +1,63 @@
+"""Recognizes the failure of a server that several names share (`safety.md` 4.4).
+
+The global limit counts pairs of a name and an address, so it would keep such a server in some of
+its names. That protects nothing while the same agents see enough other servers pass.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from dnslb.decide.changes.record_diff import RRsetDifference
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.state.decision_settings import Settings
+
+_TOTAL_LIMIT_MIN = 0.5
+"""An operator who sets a lower global limit wants to approve the loss of a server too."""
+
+
+def failed_shared_addresses(diff: RRsetDifference, settings: Settings) -> frozenset[str]:
+    """Return the failed addresses that may leave an RRset in excess of the global limit."""
+    if settings.guard.max_withdraw_total < _TOTAL_LIMIT_MIN:
+        return frozenset()
+    balancer = diff.balancer
+    failed = diff.removals & balancer.unhealthy_addresses & settings.shared_addresses
+    if not failed:
+        return failed
+    passing = balancer.working_addresses | balancer.pending_pages.presumed_up
+    passing = passing.intersection(balancer.choice.addresses)
+    if diff.wanted or not _is_ipv4_standby(balancer, passing, failed):
+        passing = passing.intersection(diff.wanted)
+    return failed if _are_enough(balancer, passing) else frozenset()
+
+
+def _are_enough(balancer: Balancer, passing: Collection[str]) -> bool:
+    """Return whether the ``passing`` addresses, which are of one family, are enough for the name.
+
+    It needs at least one, and half (rounded down) of the family's undrained addresses at their
+    priority or a better one.
+    """
+    if not passing:
+        return False
+    rtype = rtype_of(min(passing))
+    priority = _best_priority(balancer, passing)
+    endpoints = (e for e in balancer.lb.endpoints if e.priority <= priority)
+    listed = {e.address for e in endpoints if rtype_of(e.address) == rtype}
+    return len(passing) >= len(listed - balancer.excluded) // 2
+
+
+def _is_ipv4_standby(balancer: Balancer, passing: Collection[str], failed: Collection[str]) -> bool:
+    """Return whether ``passing`` is a standby without IPv6, which takes over from ``failed``.
+
+    It replaces the primary's IPv6 addresses too, which would leave even if they were healthy.
+    """
+    if set(map(rtype_of, passing)) != {"A"}:
+        return False
+    return _best_priority(balancer, passing) > _best_priority(balancer, failed)
+
+
+def _best_priority(balancer: Balancer, addresses: Collection[str]) -> int:
+    """Return the best priority that one of these configured addresses has now."""
+    health = balancer.health
+    return min(e.best_role(health.states)[0] for e in health.addresses if e.address in addresses)
