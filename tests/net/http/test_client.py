@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import gc
 import socket
 import ssl
@@ -248,6 +249,17 @@ async def test_proxy_refusal_marks_request_as_not_sent(nursery: trio.Nursery) ->
     with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as exc_info:
         await send_request(client, "https://api.example.org")
     assert (exc_info.value.was_sent, exc_info.value.is_proxy_error) == (False, True)
+    await client.aclose()
+
+
+@pytest.mark.parametrize("echo", [b"hunter2-pw", base64.b64encode(b"me:hunter2-pw")])
+async def test_password_that_the_proxy_echoes_is_masked(nursery: trio.Nursery, echo: bytes) -> None:
+    refusal = b"HTTP/1.1 407 Rejected %s\r\nContent-Length: 0\r\n\r\n" % echo
+    proxy_url = await ScriptedServer(refusal).start(nursery)
+    client = HttpClient(proxy=proxy_url.replace("://", "://me:hunter2-pw@"))
+    with pytest.raises(HttpFailure, match="the proxy returned 407 Rejected") as exc_info:
+        await send_request(client, "https://api.example.org")
+    assert echo.decode() not in str(exc_info.value)
     await client.aclose()
 
 
