@@ -16,15 +16,22 @@ import pytest
 import trio
 
 from dnslb.net import tls
-from tests import default_run, isolation, program_users, scheduling, scratch_space, skip_ledger
+from tests import (
+    default_run,
+    isolation,
+    program_users,
+    resume,
+    scheduling,
+    scratch_space,
+    skip_ledger,
+)
 from tests.alert_texts import _flawed_alerts, _readable_alerts
 from tests.system.kubernetes.kube_namespace import kube_namespace
 from tests.system.servers.kube_apiserver import SharedKubeServerPlugin, kube_apiserver
 
 __all__ = ["_flawed_alerts", "_readable_alerts", "kube_apiserver", "kube_namespace"]
 
-# Called before pytest_configure registers the other hooks of these modules.
-pytest_addoption = program_users.pytest_addoption
+# Called before pytest_configure registers the other hooks of this module.
 pytest_xdist_auto_num_workers = scheduling.pytest_xdist_auto_num_workers
 
 # Each run repeats the one before; only the long and soak runs try new examples.
@@ -74,6 +81,11 @@ def pytest_collection_finish() -> None:
     gc.enable()
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    program_users.pytest_addoption(parser)
+    resume.pytest_addoption(parser)
+
+
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("dist") == "no":  # The xdist controller collects no tests.
         gc.disable()
@@ -84,6 +96,7 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     skip_ledger.pytest_configure(config)
     program_users.pytest_configure(config)
+    resume.pytest_configure(config)
     for plugin in (default_run, isolation, scheduling, scratch_space):
         config.pluginmanager.register(plugin)
     config.pluginmanager.register(SharedKubeServerPlugin(config))

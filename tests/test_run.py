@@ -37,6 +37,9 @@ class FakeMachine:
         self.upgrades_file = directory / "upgrades"
         self._bin_dir = directory / "bin"
         self._bin_dir.mkdir()
+        self.system_root = directory / "system"
+        for path in ("usr/sbin", "etc/rc2.d", "etc/systemd/system/multi-user.target.wants"):
+            (self.system_root / path).mkdir(parents=True)
         self.calls.touch()
         self.upgrades_file.touch()
         self.add_program("id", "echo 0")
@@ -58,7 +61,7 @@ class FakeMachine:
             "DNSLB_TEST_VENV": str(self.venv_dir),
             "DNSLB_TEST_PYTHON": "without-venv",
             "DNSLB_REQUIRE_REAL": "",
-            "DNSLB_TEST_POLICY_FILE": str(self._bin_dir / "policy-rc.d"),
+            "DNSLB_TEST_SYSTEM_ROOT": str(self.system_root),
         }
         return subprocess.run(
             [root / "tests" / "run", *arguments],
@@ -166,7 +169,7 @@ def checkout(machine: FakeMachine, tmp_path: Path) -> Path:
         ([], []),
         (["--slow"], ["slow", "mail"]),
         (["tests"], ["slow", "mail"]),
-        (["--long"], ["slow", "long", "mail"]),
+        (["--long"], ["slow", "mail", "long"]),
     ],
 )
 def test_declared_packages_are_installed_if_a_program_is_missing(
@@ -179,7 +182,7 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
         "apt library /absent/*.so\n"
         "apt-slow slow absent\n"
         "apt-long long absent\n"
-        "service mail absent\n"
+        "apt-slow mail absent\n"
     )
     result = machine.run(*options, root=checkout, DNSLB_TEST_PYTHON="python")
     assert [call.split()[-1] for call in machine.install_calls] == [
@@ -190,11 +193,49 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
     assert "--durations=15" in result.stdout
 
 
+@pytest.mark.parametrize("old_policy", [None, "#!/bin/sh\nexit 0\n"])
+def test_no_service_is_started_or_enabled_and_existing_ones_stay(
+    machine: FakeMachine, checkout: Path, old_policy: str | None
+) -> None:
+    (checkout / "tests/programs.txt").write_text("apt backend absent\n")
+    policy = machine.system_root / "usr/sbin/policy-rc.d"
+    if old_policy:
+        policy.write_text(old_policy)
+    units = machine.system_root / "etc/systemd/system/multi-user.target.wants"
+    scripts = machine.system_root / "etc/rc2.d"
+    (units / "ssh.service").symlink_to("unit")
+    (scripts / "S01ssh").symlink_to("script")
+    machine.add_program("update-rc.d", f'echo "$*" >> {machine.calls}')
+    machine.add_program(
+        "apt-get",
+        f"""case " $* " in *" -y "*)
+            ln -s unit {units}/pdns.service
+            ln -s script {scripts}/S01pdns
+            {policy} pdns start
+            echo "policy $?" >> {machine.calls}
+        esac""",
+    )
+    machine.run("--install", root=checkout, DNSLB_TEST_PYTHON="python")
+    assert machine.calls.read_text().splitlines() == ["policy 101", "pdns disable"]
+    assert [path.name for path in units.iterdir()] == ["ssh.service"]
+    assert (policy.read_text() if policy.exists() else None) == old_policy
+
+
+@pytest.mark.slow
+def test_only_resume_keeps_the_list_of_passed_tests(machine: FakeMachine, checkout: Path) -> None:
+    passed_tests = machine.venv_dir / "passed-tests"
+    for options, expected in ([], ""), (["--resume"], "test\n"):
+        passed_tests.write_text("test\n")
+        result = machine.run("--long", *options, root=checkout, DNSLB_TEST_PYTHON="python")
+        assert result.stdout.count(f"--passed-tests={passed_tests}") == 3
+        assert passed_tests.read_text() == expected
+
+
 def test_service_that_needs_an_upgrade_does_not_block_the_others(
     machine: FakeMachine, checkout: Path
 ) -> None:
-    (checkout / "tests/programs.txt").write_text("service ldap absent\nservice mail absent\n")
-    simulate_script = 'case " $* " in *" -s "*" ldap ") echo "Inst perl [1] (2)";; esac'
+    (checkout / "tests/programs.txt").write_text("apt-slow ldap absent\napt-slow mail absent\n")
+    simulate_script = 'case " $* " in *" -s ldap ") echo "Inst perl [1] (2)";; esac'
     machine.add_program("apt-get", f'echo "$*" >> {machine.calls}\n{simulate_script}')
     result = machine.run("--slow", root=checkout, DNSLB_TEST_PYTHON="python")
     assert [call.split()[-1] for call in machine.install_calls] == ["mail"]
@@ -255,9 +296,9 @@ def test_long_run_plays_the_ordinary_days_after_the_other_tests(
     machine.add_program("python", f'echo "$*"; case "$*" in *" {days}") exit 1 ;; esac')
     result = machine.run("--long", root=checkout, DNSLB_TEST_PYTHON="python")
     runs = [line.split() for line in result.stdout.splitlines() if line.startswith("-m pytest -n")]
-    assert [arguments[-1] for arguments in runs] == [f"--ignore={days}", days]
+    assert [arguments[-1] for arguments in runs] == [f"--ignore={days}", days, days]
     assert result.returncode == 1
-    assert "FAILED: ordinary days\n" in result.stdout
+    assert "FAILED: ordinary days of a cluster\n" in result.stdout
 
 
 def test_quick_run_installs_no_system_package_even_as_root(machine: FakeMachine) -> None:
