@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.damping import FlapDamper
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.views.recurrence import STABLE_AFTER_S, RepeatedFailures, RepeatedOutages
 
@@ -60,6 +61,11 @@ class _Series:
         """When the failures count as having stopped, unless another one begins."""
         return self.failures[-1].began.mono + STABLE_AFTER_S if self.failures else -math.inf
 
+    def is_frequent(self, now: Now) -> bool:
+        """Return whether `FAILURES_MIN` failures began within the last `OUTAGE_WINDOW_S`."""
+        oldest_mono = now.mono - OUTAGE_WINDOW_S
+        return sum(failure.began.mono >= oldest_mono for failure in self.failures) >= FAILURES_MIN
+
     def begin(self, failure: _Failure) -> None:
         oldest_mono = failure.began.mono - self.window_s
         recent = [earlier for earlier in self.failures if earlier.began.mono >= oldest_mono]
@@ -88,6 +94,7 @@ class Recurrence:
         self._outages = _Series(OUTAGE_WINDOW_S)
         self._withdrawn_address = ""
         self._series_by_address: dict[str, _Series] = {}
+        self._fails_in_turn = False
 
     @property
     def is_empty(self) -> bool:
@@ -102,9 +109,12 @@ class Recurrence:
     @property
     def repeated_outages(self) -> RepeatedOutages | None:
         outages = self._outages
-        if not outages.is_recurring:
-            return None
-        return RepeatedOutages(outages.count, outages.since_wall, self._withdrawn_address)
+        if outages.is_recurring:
+            return RepeatedOutages(outages.count, outages.since_wall, self._withdrawn_address)
+        if self._fails_in_turn:
+            since_wall = min(failures.since_wall for failures in self.repeated_failures)
+            return RepeatedOutages(0, since_wall, "", fails_in_turn=True)
+        return None
 
     @property
     def repeated_failures(self) -> tuple[RepeatedFailures, ...]:
@@ -158,6 +168,29 @@ class Recurrence:
             series.is_recurring |= _keeps_failing(series.failures, now)
             if series.failures:
                 self._series_by_address[address] = series
+        self._fails_in_turn = self._are_failing_in_turn(dampers, published, now)
+
+    def _are_failing_in_turn(
+        self, dampers: Mapping[str, FlapDamper], published: Collection[str], now: Now
+    ) -> bool:
+        """Return whether DNS has only unstable servers, which fail more often than deploys explain.
+
+        In an overload, a withdrawn server idles and passes its check, so the name is never down.
+        The result stays true while several servers are unstable, so that it pages only once.
+        """
+        unstable = {a: s for a, s in self._series_by_address.items() if s.is_recurring}
+        if self._fails_in_turn:
+            return _are_several_servers(unstable)
+        if not _are_several_servers([a for a, s in unstable.items() if s.is_frequent(now)]):
+            return False
+        # An address that the agents have never reached, as without IPv6, proves no stability.
+        checked = {a for a in published if a in dampers and dampers[a].settled is not None}
+        return bool(checked) and checked <= unstable.keys()
+
+
+def _are_several_servers(addresses: Collection[str]) -> bool:
+    """Return whether two addresses have the same family, unlike those of one dual-stack server."""
+    return len(addresses) > len(set(map(rtype_of, addresses)))
 
 
 def _keeps_failing(failures: Collection[_Failure], now: Now) -> bool:

@@ -9,13 +9,15 @@ STABLE_AFTER_S = 600.0
 
 
 class RepeatedOutages(NamedTuple):
-    """The total outages of a name that keeps going down."""
+    """The total outages of a name that keeps going down, or has no stable server."""
 
     outage_count: int
     since_wall: float
     """When the first of them began."""
     withdrawn_address: str
     """An address whose withdrawal preceded one of them; "" if there is none."""
+    fails_in_turn: bool = False
+    """Whether its servers fail in turn instead, since ``since_wall``. No outages are counted."""
 
 
 class RepeatedFailures(NamedTuple):

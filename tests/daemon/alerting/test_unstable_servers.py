@@ -141,3 +141,19 @@ def test_warning_suggests_a_drain_of_the_whole_named_server():
     (warning,) = installation.warnings
     assert warning.sentence.startswith(f"web1 ({A}) is unstable")
     assert warning.next.endswith("dnslbctl drain web1 --reason unstable")
+
+
+@pytest.mark.parametrize(
+    ("other", "failure_count", "suggests_drain"),
+    [(B, 1, True), (B, 2, False), ("2001:db8::1", 2, True)],
+)
+def test_drain_is_not_suggested_once_another_server_flaps(other, failure_count, suggests_drain):
+    sim = healthy_sim(make_balancer(FIRST_NAME, A, B, "2001:db8::1"))
+    for address in [other] * failure_count + [A] * 4:
+        for vote in ("down", "up"):
+            sim.vote_all({address: vote})
+            sim.wait(8)
+    alerts = ActiveAlerts(lambda: sim.now.wall, lambda: None)
+    list(UnstableServerAlerter(alerts, "a1").update(sim.status, sim.settings, None))
+    (warning,) = (a for a in alerts.merge_into(sim.status).attention if a.kind == "unstable")
+    assert ("dnslbctl drain" in warning.next) == suggests_drain

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.decide.controller_sim import make_balancer
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.interruptions import WWW, A, B, healthy_sim
+
+THIRD = "192.0.2.3"
+IPV6 = "2001:db8::1"
 
 
 def fail(sim, *addresses, times=1, down_s=0.2, up_s=20):
@@ -87,3 +90,50 @@ def test_failures_before_and_during_a_drain_are_forgotten():
     assert sim.command("clear", A).ok
     fail(sim, A)
     assert unstable_addresses(sim) == []
+
+
+def fail_in_turn(sim, *addresses, rounds=6, up_s=2):
+    for address in addresses * rounds:
+        fail(sim, address, down_s=4, up_s=up_s)
+
+
+@pytest.mark.slow
+def test_servers_that_fail_in_turn_page_from_the_sixth_round_until_they_are_stable():
+    sim = healthy_sim()
+    fail_in_turn(sim, A, B, rounds=5)
+    assert pages(sim) == []
+    fail_in_turn(sim, A, B, rounds=1)
+    sim.wait(580)
+    assert "failing in turn" in pages(sim)[0]
+    sim.wait(20)
+    assert pages(sim) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("listed", "failing", "up_s"),
+    [((A, B, THIRD), (A, B), 2), ((A, IPV6), (A, IPV6), 2), ((A, B), (A, B), 60)],
+    ids=["stable server", "one dual-stack server", "too rare"],
+)
+def test_other_failures_in_turn_do_not_page(listed, failing, up_s):
+    sim = healthy_sim(make_balancer(WWW, *listed))
+    fail_in_turn(sim, *failing, up_s=up_s)
+    assert (pages(sim), unstable_addresses(sim)) == ([], [*failing])
+
+
+@pytest.mark.slow
+def test_drain_excuses_only_the_failures_of_the_drained_server():
+    sim = healthy_sim(make_balancer(WWW, A, B, THIRD))
+    assert sim.command("drain", THIRD).ok
+    fail_in_turn(sim, A, B, THIRD)
+    assert (len(pages(sim)), unstable_addresses(sim)) == (1, [A, B])
+
+
+@pytest.mark.slow
+def test_published_address_that_no_agent_can_check_does_not_prevent_the_page():
+    sim = ControllerSim(settings(make_balancer(WWW, A, B, IPV6), adopt_existing=True))
+    sim.publish(WWW, IPV6, rtype="AAAA")
+    sim.start().vote_all({A: "up", B: "up"})
+    sim.wait(70)
+    fail_in_turn(sim, A, B)
+    assert (len(pages(sim)), sim.dns(WWW, "AAAA")) == (1, (IPV6,))
