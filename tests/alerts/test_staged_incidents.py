@@ -796,6 +796,36 @@ def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
     assert notifier.collect_incidents(100) == [f"resolved {title}"]
 
 
+@pytest.mark.slow
+def test_overload_of_shared_servers_is_one_page_even_if_it_becomes_an_outage():
+    notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, A, B))
+    messages = []
+    for address in (A, B) * 8:
+        for vote in ("down", "up"):
+            notifier.sim.vote_all({address: vote})
+            messages += notifier.collect_incidents(4)
+    assert len(messages) == 1
+    notifier.sim.vote_all("down")
+    notifier.collect_incidents(20)
+    assert [incident.severity for incident in notifier.log.incidents] == ["critical"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name_count", "text"), [(2, "More than half"), (12, "2 of 3 servers")])
+def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, text):
+    names = (f"n{i}.example.org" for i in range(name_count))
+    notifier = NotifyingController(*(make_balancer(name, A, B, IP_C) for name in names))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(20) == []
+    notifier.sim.vote_all({B: "down"})
+    assert len(notifier.collect_incidents(90)) == 1
+    (incident,) = notifier.log.incidents
+    assert (incident.severity, text in incident.summary) == ("warning", True)
+    notifier.sim.vote_all({A: "up"})
+    (message,) = notifier.collect_incidents(2 * RESOLVE_S + 10)
+    assert message.startswith("resolved")
+
+
 def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     sim = NotifyingController(make_balancer(WWW, A)).sim
     assert unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())

@@ -89,7 +89,7 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
     sim = healthy_sim(make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)]))
     sim.command("drain", "192.0.2.4")  # is not down
     fail_endpoints(sim, "192.0.2.1")
-    sim.feed(SettingsChanged(replace(sim.settings, warn_below=warn_below)))
+    sim.feed(SettingsChanged(replace(sim.settings, warn_below=warn_below, is_warn_below_set=True)))
     initial_severities = [outage_alerts(sim)[0].severity]
     fail_endpoints(sim, "192.0.2.2")
     assert [*initial_severities, outage_alerts(sim)[0].severity] == severities
@@ -163,7 +163,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
             "and 6 other names"
         )
     ]
-    assert outage_alerts(sim)[0].severity == "info"
+    assert outage_alerts(sim)[0].severity == "warning"  # More than half are still down.
 
 
 def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
@@ -409,7 +409,8 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
     ]
     fail_endpoints(sim, "192.0.2.2")
     failure_text = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
-    assert outage_details(sim) == [f"{failure_text} and were withdrawn from DNS. {cause}"]
+    loss = "More than half of the undrained servers of api.example.org and www.example.org are down"
+    assert outage_details(sim) == [f"{failure_text} and were withdrawn from DNS. {loss}. {cause}"]
     assert {alert.kind for alert in sim.status.attention if alert.part_of} == {
         "degraded",
         "site-down",

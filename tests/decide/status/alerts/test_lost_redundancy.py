@@ -1,0 +1,71 @@
+"""A name that has lost more than half of its servers raises a warning by default."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.config.config import Config
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.dual_stack import NAME, healthy_sim, settings_of
+
+A, B, C, D = (f"192.0.2.{i}" for i in range(1, 5))
+IPV6 = A6, B6, C6 = tuple(f"2001:db8::{i}" for i in range(1, 4))
+
+
+def severity_after(sim: ControllerSim, *failed: str) -> str:
+    sim.vote_all(dict.fromkeys(failed, "down"))
+    sim.wait(2)
+    (severity,) = {alert.severity for alert in sim.status.attention if alert.kind == "degraded"}
+    return severity
+
+
+@pytest.mark.parametrize(
+    ("priorities", "failed", "severity"),
+    [
+        ([[A, B]], [A], "info"),
+        ([[A], [B]], [A], "info"),
+        ([[A, B, C]], [A], "info"),
+        ([[A, B, C, D]], [A, B], "info"),
+        ([[A, B, C]], [A, B], "warning"),
+        ([[A, B], [C]], [A, B], "warning"),
+        ([IPV6], [A6, B6], "warning"),
+        ([[A, A6, B]], [A, A6], "info"),
+        ([[A, B, C, *IPV6]], [A, *IPV6], "info"),
+        ([[A, B, C, *IPV6]], [A, B, *IPV6], "warning"),
+        ([[A, B, C, *IPV6]], [A, A6, B, B6], "warning"),
+    ],
+)
+def test_warning_needs_more_than_half_of_the_servers(priorities, failed, severity):
+    assert severity_after(healthy_sim(settings_of(*priorities)), *failed) == severity
+
+
+def test_named_server_counts_once():
+    lb = replace(make_balancer(NAME, A, B, C), server_names=((A, "web1"), (B, "web1")))
+    assert severity_after(healthy_sim(settings(lb)), A, B) == "info"
+
+
+@pytest.mark.parametrize(("servers", "severity"), [([A, B, C], "info"), ([D, A, B, C], "warning")])
+def test_drained_server_is_neither_failed_nor_available(servers, severity):
+    sim = healthy_sim(settings_of(servers))
+    assert sim.command("drain", servers[0]).ok
+    assert severity_after(sim, A, B) == severity
+
+
+def test_enough_replaces_the_default():
+    assert severity_after(healthy_sim(settings_of([A, B, C], enough=2)), A, B) == "info"
+
+
+@pytest.mark.parametrize(("warn_below", "severity"), [(None, "warning"), (0, "info"), (1, "info")])
+def test_warn_below_replaces_the_default_and_keeps_the_digest(warn_below, severity):
+    base = settings_of([A, B, C])
+    config = Config(
+        loadbalancers=base.loadbalancers,
+        agents=base.agents,
+        guard=base.guard,
+        is_port_explicit=False,
+        warn_below=warn_below,
+    )
+    assert severity_after(healthy_sim(config.to_settings(base.providers)), A, B) == severity
+    assert config.digest == replace(config, warn_below=0).digest
