@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.decide.controller_sim import ControllerSim
-from tests.decide.overrides.harness import IP_1, IP_2, IP_3, WWW, start, with_sites
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
+from tests.decide.overrides.harness import IP_1, IP_2, IP_3, WWW, settle, start, with_sites
 
+IPV6_1, IPV6_2 = "2001:db8::1", "2001:db8::2"
 SITES = {IP_1: "ams", IP_2: "fra", IP_3: "ber"}
 WAIT = f"The health of {IP_2}, {IP_3} is unknown; wait for check results, then try again"
 
@@ -187,3 +189,76 @@ def test_refusal_does_not_call_a_damped_address_unhealthy(
     assert f"{IP_2} passes its checks, but" in response.sentence
     sim.wait(300)
     assert sim.command("drain", subject).ok
+
+
+@pytest.mark.parametrize("subject", [IP_2, "site:fra"])
+def test_last_working_ipv4_address_needs_confirmation(subject: str) -> None:
+    lb = make_balancer(WWW, IP_1, IPV6_1, *with_sites(WWW, {IP_2: "fra"}).endpoints)
+    sim = settle(start(lb), IP_1)
+    assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
+    assert sim.dns(WWW) == (IP_2,)
+    assert sim.command("drain", subject, insist=True).ok
+
+
+def test_drain_of_all_ipv4_addresses_needs_no_confirmation() -> None:
+    sim = start(make_balancer(WWW, IP_1, IP_2, IPV6_1))
+    assert sim.command("drain", IP_1).ok
+    assert sim.command("drain", IP_2).ok
+
+
+def broken_after_first_deploy(lb: LoadBalancer, *first_server: str) -> ControllerSim:
+    """Fail a name everywhere, and then drain and clear its first server."""
+    sim = start(lb)
+    sim.vote_all("down")
+    sim.wait(10)
+    for kind in ("drain", "clear"):
+        assert all(sim.command(kind, address).ok for address in first_server)
+    assert sim.dns(WWW) == (IP_2,)
+    return sim
+
+
+@pytest.mark.parametrize("last_server", [(IP_2, IPV6_2), (IPV6_2, IP_2)])
+def test_name_that_fails_everywhere_moves_within_its_priority_and_family(
+    last_server: tuple[str, str],
+) -> None:
+    standby = make_endpoint(f"tcp://{IP_3}:80", priority=1)
+    lb = make_balancer(WWW, IP_1, IP_2, IPV6_1, IPV6_2, standby)
+    sim = broken_after_first_deploy(lb, IP_1, IPV6_1)
+    assert all(sim.command("drain", address).ok for address in last_server)
+    sim.wait(60)
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_1,), (IPV6_1,))
+
+
+@pytest.mark.parametrize("obstacle", ["", "enough", "role", "force-down", "drain"])
+def test_last_address_of_a_failed_name_is_drained_only_if_another_may_replace_it(
+    obstacle: str,
+) -> None:
+    lb = make_balancer(WWW, IP_1, IP_2, enough=int(obstacle == "enough"))
+    if obstacle == "role":
+        endpoints = (
+            replace(e, monitor=replace(e.monitor, service="redis", role="primary"))
+            for e in lb.endpoints
+        )
+        lb = replace(lb, endpoints=tuple(endpoints), role="primary")
+    sim = broken_after_first_deploy(lb, IP_1)
+    if obstacle in ("force-down", "drain"):
+        assert sim.command(obstacle, IP_1).ok
+    assert sim.command("drain", IP_2).ok == (not obstacle)
+    assert sim.dns(WWW) == (IP_2 if obstacle else IP_1,)
+
+
+def test_failed_name_does_not_move_to_an_address_that_awaits_manual_failback() -> None:
+    sim = settle(start(make_balancer(WWW, IP_1, IP_2, failback="manual")), IP_1)
+    sim.wait(1000)
+    sim.vote_all("down")
+    assert not sim.command("drain", IP_2).ok
+
+
+def test_drained_address_that_works_is_not_replaced_by_a_failed_one() -> None:
+    sim = broken_after_first_deploy(make_balancer(WWW, IP_1, IP_2), IP_1)
+    assert sim.command("pause").ok
+    assert sim.command("drain", IP_2).ok
+    sim.vote_all({IP_2: "up"})
+    assert sim.command("resume").ok
+    sim.wait(10)
+    assert sim.dns(WWW) == (IP_2,)
