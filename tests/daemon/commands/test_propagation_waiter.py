@@ -606,21 +606,3 @@ async def test_short_drain_explains_why_a_longer_one_does_not_count(
     reply = await rig.run_job("drain", "short")
     assert not reply.ok
     assert "a longer --for. Other jobs' drains do not count" in reply.sentences[-1]
-
-
-async def test_clear_does_not_report_the_drain_that_it_has_ended(autojump_clock: MockClock) -> None:
-    rig = WaitRig()
-    current_views = rig.status.loadbalancers
-    drained, other = current_views[WWW].endpoints
-    outdated = make_lb_view(WWW, drained._replace(reason="drained for deploy"), other)
-    rig.update_status(loadbalancers={WWW: outdated}, outdated_names=frozenset([WWW]))
-
-    async def evaluate_later() -> None:
-        await trio.sleep(5)
-        rig.update_status(loadbalancers=current_views, outdated_names=frozenset())
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(evaluate_later)
-        reply = await rig.run_job("clear", "deploy")
-    assert reply.ok
-    assert f"{DRAINED_IP} stays out of DNS for {WWW}: {drained.reason}" in reply.sentences

@@ -12,7 +12,6 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.decide.selection import balancer_set
 from dnslb.model.dns.records import Capabilities
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -218,7 +217,7 @@ def test_restarts_add_only_the_waits_that_the_last_process_has_seen(drift, capab
 
 
 def test_restart_keeps_the_deadlines_of_more_names_than_one_pass_evaluates(monkeypatch):
-    monkeypatch.setattr(balancer_set, "_ENDPOINTS_PER_PASS_MAX", 1)
+    monkeypatch.setattr("dnslb.decide.writes.work_order.SMALL_CHANGE_NAMES_MAX", 1)
     sim = leader_sim(*(make_balancer(f"n{i}.example.org", A, B) for i in range(4)))
     sim.vote_all({A: "down"})
     sim.wait(20)

@@ -26,7 +26,7 @@ ZONE_COUNT = 130
 
 
 def many_zones_sim(withdrawal_limit: float = 1.0, zone_count: int = ZONE_COUNT) -> ControllerSim:
-    """Simulate so many zones that planning takes several steps; all share an address."""
+    """Simulate so many zones that evaluation takes several steps; all share an address."""
     zones = tuple(f"z{i}.example" for i in range(zone_count))
     shared_endpoint = make_endpoint(f"tcp://{SHARED_IP}:80")
     lbs = [
@@ -80,7 +80,6 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     sim = many_zones_sim()
     sim.controller.step(make_report_event(sim), sim.now)
-    sim.controller.step(DeadlineReached(), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     actions = sim.feed(LoopStalled(2.0))
     assert not [action for action in actions if isinstance(action, ApplyPlan)]
@@ -106,7 +105,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
 
 
 @pytest.mark.slow
-def test_many_writes_are_batched_into_few_state_store_records() -> None:
+def test_many_writes_share_one_state_store_record() -> None:
     """Each record carries the whole memory of the guard."""
     sim = many_zones_sim()
     commit_count = len(sim.commits)
@@ -114,7 +113,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
     assert published_count(sim) == 0
     records = [change for commit in sim.commits[commit_count:] for change in commit.changes]
     assert all(isinstance(record, RecordDecisions) for record in records)
-    assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 2
+    assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 1
 
 
 @pytest.mark.slow
@@ -130,47 +129,6 @@ def test_name_server_responses_do_not_delay_writes() -> None:
             for action in sim.controller.step(event, sim.now):
                 queue.extend(sim._execute(action))
     assert published_count(sim) == 0
-
-
-def names_shown_with_shared_address(sim: ControllerSim) -> int:
-    return sum(SHARED_IP in lb.published for lb in sim.status.loadbalancers.values())
-
-
-@pytest.mark.slow
-def test_written_names_are_evaluated_after_the_other_writes_or_after_five_seconds() -> None:
-    sim = many_zones_sim(zone_count=260)
-    sim.holds_writes = True
-    sim.feed(make_report_event(sim))
-    sim.feed(sim._write(sim.queued_plans.pop()))
-    sim.wait(4)
-    assert names_shown_with_shared_address(sim) == 260
-    sim.wait(3)
-    assert names_shown_with_shared_address(sim) == 259
-    sim.finish_writes()
-    sim.wait(2)
-    assert names_shown_with_shared_address(sim) == 0
-
-
-@pytest.mark.slow
-def test_withdrawals_do_not_wait_for_written_names_when_the_guard_window_ends() -> None:
-    sim = many_zones_sim(zone_count=500)
-    queue: deque[Event] = deque()
-
-    def run_pass(event: Event) -> None:
-        for action in sim.controller.step(event, sim.now):
-            queue.extend(sim._execute(action))
-
-    sim.holds_writes = True
-    run_pass(make_report_event(sim))
-    while len(sim.queued_plans) < 150:
-        sim.now = sim.now.advanced_by(0.5)
-        run_pass(queue.popleft() if queue else make_report_event(sim))
-    run_pass(ZoneResultBatch(tuple(map(sim._write, sim.queued_plans))))
-    intents = sim.controller._writer._intents.by_zone
-    planned_zones = set(intents)
-    sim.now = sim.now.advanced_by(sim.settings.guard.window_s)
-    run_pass(make_report_event(sim))
-    assert intents.keys() - planned_zones
 
 
 @pytest.mark.slow

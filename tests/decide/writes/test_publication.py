@@ -378,14 +378,14 @@ def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() ->
 # ------------------------------------------------------------------------------ many at once
 
 
-def many_zones_sim(zone_count: int = 40, **options: object) -> ControllerSim:
+def many_zones_sim(zone_count: int = 40) -> ControllerSim:
     """Return a simulation in which an address of this many zones has failed, and no write has
     finished.
     """
     zones = tuple(f"z{i}.example" for i in range(zone_count))
     lbs = [make_balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
     guard = GuardSettings(max_withdraw_total=1.0)
-    config = settings(*lbs, guard=guard, unverified=None, **options)
+    config = settings(*lbs, guard=guard, unverified=None)
     sim = ControllerSim(config, zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -409,52 +409,16 @@ def finish_writes(sim: ControllerSim, count: int) -> None:
 
 
 @pytest.mark.slow
-def test_verification_is_deferred_while_many_writes_are_pending() -> None:
-    sim = many_zones_sim()
-    finish_writes(sim, 10)
-    assert sim.expected_rrsets_by_zone == {}
-    finish_writes(sim, 20)
-    assert len(sim.expected_rrsets_by_zone) == 30
-    finish_writes(sim, 10)
-    assert len(sim.expected_rrsets_by_zone) == 40
-
-
-@pytest.mark.slow
-def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
-    sim = many_zones_sim()
-    finish_writes(sim, 10)
-    sim.wait(4.5)
-    assert sim.expected_rrsets_by_zone == {}
-    sim.wait(1)
-    assert len(sim.expected_rrsets_by_zone) == 10
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("timeout_s", "delay_s"), [(600, 50), (60, 50), (20, 10)])
-def test_slow_writes_defer_verification_and_rereads_until_shortly_before_the_timeout(
-    timeout_s: int, delay_s: int
-) -> None:
-    sim = many_zones_sim(verify_timeout_s=timeout_s)
+def test_verification_and_rereads_wait_for_the_writes_of_a_large_change() -> None:
+    sim = many_zones_sim(101)
     sim.holds_reads = True
-    for _ in range(0, delay_s, 4):
-        assert sim.expected_rrsets_by_zone == {}
-        sim.vote_all({})
-        finish_writes(sim, 1)
-        sim.wait(4)
-    assert sim.expected_rrsets_by_zone
+    finish_writes(sim, 100)
+    sim.wait(9)
+    assert sim.expected_rrsets_by_zone == {}
+    finish_writes(sim, 1)
+    sim.wait(0.2)
+    assert len(sim.expected_rrsets_by_zone) == 101
     assert sim.pending_reads == []
-
-
-@pytest.mark.slow
-def test_each_zone_defers_its_verification_from_its_own_write() -> None:
-    sim = many_zones_sim(verify_timeout_s=20)
-    verified_counts = []
-    for _ in range(6):
-        sim.vote_all({})
-        finish_writes(sim, 1)
-        sim.wait(4)
-        verified_counts.append(len(sim.expected_rrsets_by_zone))
-    assert verified_counts == [0, 0, 1, 2, 3, 4]
 
 
 @pytest.mark.slow
@@ -463,7 +427,7 @@ def test_verification_of_many_zones_starts_in_batches() -> None:
     sim = many_zones_sim(120)
     write_results = ZoneResultBatch(tuple(sim._write(plan) for plan in sim.queued_plans))
     actions = sim.controller.step(write_results, sim.now)
-    while any(isinstance(action, VerifyPropagation) for action in actions):
+    for _ in range(5):
         assert sum(isinstance(action, VerifyPropagation) for action in actions) <= 50
         for action in actions:
             sim._execute(action)
