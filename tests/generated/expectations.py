@@ -98,6 +98,8 @@ class ExpectationModel:
         """When every standalone agent that runs is certainly connected."""
         self.leader_load_times: dict[str, float] = {}
         """When an outdated leader reloaded each name. `up-after` and `down-after` start then."""
+        self.undamped_from: dict[str, float] = {}
+        """Since when each name has certainly had no stable address, by `CapacityOracle`."""
         self._page_interval_by_server: dict[int, float] = {}
         self._has_any_server_timed_out = False
         self._all_down_until: dict[str, float] = {}
@@ -389,6 +391,11 @@ class ExpectationModel:
             )
             damped_from = usable_from_by_value[survivor.value]
             usable_from_by_value[survivor.value] = min(damped_from, needed_from)
+        if (undamped_from := self.undamped_from.get(name.fqdn)) is not None:
+            usable_from_by_value = {
+                entry.value: max(undamped_from, self.usable_from(balancer, entry, is_damped=False))
+                for entry in entries
+            }
         bounds = PublicationBounds(usable_from=min(usable_from_by_value.values()))
         known_times = (
             min(usable_from_by_value[value], unusable_from_by_value[value])

@@ -242,9 +242,11 @@ class ObstacleTracker:
                     if _is_drained(entry) or (not has_shrunk and self._is_move(copy, entry))
                 }
                 exemptions.holdable_values |= values - exempt_values
-            abandoned_values = self._abandoned_values(copy, bounds)
-            exemptions.holdable_values -= abandoned_values
-            exemptions.held_values -= abandoned_values
+            released_values = self._abandoned_values(copy, bounds)
+            if exemptions.holdable_values:
+                released_values |= self._only_failed_server(copy, bounds, values_by_copy[copy])
+            exemptions.holdable_values -= released_values
+            exemptions.held_values -= released_values
             if exemptions.holdable_values:
                 self.record_obstacle(Obstacle.GUARD, copy)
 
@@ -282,6 +284,44 @@ class ObstacleTracker:
             )
             < cutoff
         }
+
+    def _only_failed_server(
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
+    ) -> set[str]:
+        """Return a name's only failed address, if it is shared and has a healthy alternative.
+
+        The default limits must not hold it, even with a page.
+        """
+        truth = self._ground_truth
+        now = truth.now()
+        entries = copy.balancer.listed_entries
+        # A removed address may have given the name a limit of its own.
+        has_removals = not published_values <= {entry.value for entry in entries}
+        if has_removals or truth.source_faults or truth.outdated_member:
+            return set()
+        failed = [e for e in entries if not truth.majority_result(copy.name.check, e.server)]
+        if len(failed) != 1 or bounds.certain_from > now:
+            return set()
+        value = failed[0].value
+        has_alternative = any(
+            entry.is_ipv4 == failed[0].is_ipv4
+            and bounds.required_from.get(entry.value, NEVER) <= now
+            for entry in entries
+        )
+        is_down = bounds.down_from.get(value, NEVER) <= now
+        return {value} if is_down and has_alternative and self._is_shared(value) else set()
+
+    def _is_shared(self, value: str) -> bool:
+        """Return whether dnslb certainly knows several names that list an address."""
+        truth = self._ground_truth
+        known_until = truth.now() - max(SOURCE_LAG_S.values()) - SLACK_S
+        name_count = sum(
+            entry.value == value and max(balancer.added_at, entry.listing_changed_at) < known_until
+            for balancer in truth.balancers_by_name.values()
+            if balancer.is_declared and not balancer.declaration_error
+            for entry in balancer.listed_entries
+        )
+        return name_count > 1
 
     def _may_be_unread(self, copy: ProviderCopy) -> bool:
         """Return whether a name is unmanaged, so that the guard may not count its records yet."""

@@ -145,9 +145,10 @@ ESCALATING_SCENARIO = Scenario(
 """A warning that becomes an outage."""
 BAD_DEPLOY_SCENARIO = Scenario(
     1,
-    tuple(Name(f"shop{number}", (1, 2, 3)) for number in range(4)),
+    tuple(Name(f"shop{number}", (1, 2, 3, 4)) for number in range(4)),
     (
         Step("start", wait=70),
+        Step("fail", 4, how="refused", wait=0),
         Step("fail", 1, how="refused", wait=25),
         Step("fail", 2, how="refused", wait=25),
         Step("fail", 3, how="refused", wait=60),

@@ -1022,6 +1022,24 @@ REGRESSION_SCENARIOS = {
     "losing every IPv4 address pages nobody": Scenario(
         1, www_names(1, 2, when_all_down="none"), (START_STEP, fail(1, 100)), ipv6=(2,)
     ),
+    "the guard keeps a failed primary in half of its names": Scenario(
+        1,
+        tuple(Name(f"n{i}", (1,), standby=(2,)) for i in range(10)),
+        (START_STEP, fail(1, 30)),
+        guard=True,
+    ),
+    "two failed servers of three are not reported": Scenario(
+        1, www_names(1, 2, 3), (START_STEP, fail(1, 10), fail(2, 130))
+    ),
+    "servers that fail in turn are damped, and page nobody": Scenario(
+        1,
+        www_names(1, 2),
+        (
+            START_STEP,
+            *(fail(1, 4), Step("recover", 1, wait=7), fail(2, 4), Step("recover", 2, wait=7)) * 6,
+            Step("wait", wait=120),
+        ),
+    ),
     "a failed check deletes the A record": Scenario(
         1, www_names(1, 2), (START_STEP, fail(1, 100)), ipv6=(2,)
     ),

@@ -2,7 +2,7 @@
 
 - ``silent``: a server in DNS that fails 30% of its requests is in a message within six minutes.
 - ``false-alarm``: an error rate of 2% or two failures raise nothing, and a name's repeated outages
-  have happened.
+  or its servers' failures in turn have happened.
 
 `PromiseOracle` demands the page for repeated outages that keep a failed address in DNS.
 """
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tests.generated.alert_oracle import Alert
+from tests.generated.capacity_oracle import FAILURES_IN_TURN
 from tests.generated.ground_truth import LONG_AGO, ProviderCopy
 from tests.generated.oracle import Oracle, Violation
 from tests.generated.scenario import HTTP_CHECKS, server_at
@@ -82,7 +83,7 @@ class RecurrenceOracle:
         subject = alert["subject"]
         if alert["severity"] == "critical":
             copies = (copy for copy in truth.all_copies if subject in (copy.key, "more"))
-            return any(map(self._may_keep_going_down, copies))
+            return any(self._may_keep_going_down(c) or self._may_fail_in_turn(c) for c in copies)
         # The subject is an address, or a host name such as s1.hosts.test.
         number = int(subject[1:].partition(".")[0]) if subject[0] == "s" else server_at(subject)
         return truth.servers[number].onset_count >= FAILURES_MIN
@@ -96,3 +97,15 @@ class RecurrenceOracle:
             for entry in copy.balancer.entries_by_server.values()
         )
         return cause_count >= FAILURES_MIN and truth.now() < down_at + STABLE_AFTER_S + DETECTION_S
+
+    def _may_fail_in_turn(self, copy: ProviderCopy) -> bool:
+        """Return whether two servers of one family have failed often enough, and recently."""
+        truth = self._truth
+        since = truth.now() - STABLE_AFTER_S - DETECTION_S
+        families = [
+            entry.is_ipv4
+            for number, entry in copy.balancer.entries_by_server.items()
+            if truth.servers[number].failure_count >= FAILURES_IN_TURN
+            and truth.servers[number].changed_at > since
+        ]
+        return len(families) > len(set(families))

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 import trio
 
 from tests.generated.alert_oracle import Alert, AlertOracle
+from tests.generated.capacity_oracle import CapacityOracle
 from tests.generated.disturbances import Disturbances
 from tests.generated.drain_steps import CONFIG_SOURCES, DrainSteps
 from tests.generated.ground_truth import GroundTruth, ProviderCopy, ProviderFaults
@@ -98,6 +99,7 @@ class ScenarioRunner:
         self.paging_oracle = PageOracle(self.oracle, self.alert_oracle)
         self.promise_oracle = PromiseOracle(truth, installation.served, installation.patience_s)
         self.recurrence_oracle = RecurrenceOracle(self.oracle)
+        self.capacity_oracle = CapacityOracle(self.oracle)
         self.server_steps = ServerSteps(self)
         self.drain_steps = DrainSteps(self)
         self.name_steps = NameSteps(self)
@@ -228,6 +230,7 @@ class ScenarioRunner:
             oracle.judge()
         self.promise_oracle.judge(is_running=bool(self.running_members))
         self.recurrence_oracle.judge()
+        self.capacity_oracle.judge()
         self.alert_oracle.update()
         self.paging_oracle.update(running_count=len(self.running_members))
 

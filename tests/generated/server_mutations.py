@@ -31,6 +31,15 @@ MUTATIONS = {
         [(rule, conditions) for rule, conditions in ADDRESS_RULES if rule is not keep_ipv4],
         "deleted its A record",
     ),
+    "the guard keeps a failed primary in half of its names": Mutation(
+        "dnslb.decide.changes.withdrawals.failed_shared_addresses", lambda *_: frozenset(), "stuck"
+    ),
+    "two failed servers of three are not reported": Mutation(
+        "dnslb.decide.status.alerts.balancers.has_lost_most_servers", lambda *_: False, "no warning"
+    ),
+    "servers that fail in turn are damped, and page nobody": Mutation(
+        "dnslb.decide.health.damping.FlapDamper.is_flapping", lambda *_: False, "missing"
+    ),
     "a lost IPv4 route pages nobody": Mutation(
         "dnslb.decide.watchdog.timers._unknown_family", lambda *_: (), "silent"
     ),

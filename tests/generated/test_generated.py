@@ -33,6 +33,7 @@ ORACLE_MODULES = (
     "alert_oracle",
     "promise_oracle",
     "recurrence_oracle",
+    "capacity_oracle",
     "page_oracle",
     "pages",
     "grouping",
