@@ -8,7 +8,7 @@ Most of them are DNS changes, which `FailoverDetector.observe` finds. Two change
 
 An address that is new, or was drained, is *starting* until it is healthy or in DNS. Failed checks
 are normal meanwhile, so its arrival in DNS is no recovery. Followers track all of this too, so that
-a new leader continues it, but only the leader reports.
+a new leader continues it, but only the leader reports. The ends of drains also outlast a restart.
 """
 
 from __future__ import annotations
@@ -98,6 +98,11 @@ class _NameState:
         self.last_resorts |= down.intersection(view.kept_ipv4)
         self.last_resorts &= published.union(old.published or ())
 
+    def continue_drains(self, ended_mono: dict[str, float]) -> None:
+        """Count addresses as starting, although this process did not see their drains end."""
+        self.drain_ended_mono = ended_mono | self.drain_ended_mono
+        self._forget(set(ended_mono))
+
     def follow_renumbering(self, successors: Mapping[str, set[str]]) -> None:
         """Let a server's new addresses inherit the reported failure of its old ones."""
         for address in self.reported & successors.keys():
@@ -164,6 +169,20 @@ class FailoverDetector:
         self._states: dict[str, _NameState] = {}
         self._status: Status | None = None
         self._seen_keys: set[tuple[str, float | None]] = set()
+        self._restored_drains: dict[str, dict[str, float]] = {}
+
+    @property
+    def ended_drains(self) -> dict[str, dict[str, float]]:
+        """`_NameState.drain_ended_mono` of each name that has such addresses."""
+        return self._restored_drains | {
+            name: dict(state.drain_ended_mono)
+            for name, state in self._states.items()
+            if state.drain_ended_mono
+        }
+
+    def restore(self, ended_drains: dict[str, dict[str, float]]) -> None:
+        """Continue an earlier process's `ended_drains`, once the status has the stored state."""
+        self._restored_drains = ended_drains
 
     def observe(self, status: Status) -> list[Failover]:
         """Return the new changes. Call this for every status, because some appear in only one.
@@ -187,6 +206,8 @@ class FailoverDetector:
     def poll(self, now: Now) -> list[Failover]:
         """Return the failures and recoveries that change no record. Call this every second."""
         status = self._status
+        if status is not None and status.is_state_loaded:
+            self._continue_restored_drains(status)
         if status is None or not self._states:
             return []
         changing_names = {c.key.name for c in status.changes if c.state in ("pending", "applying")}
@@ -203,6 +224,14 @@ class FailoverDetector:
             if state.is_empty:
                 del self._states[name]
         return _with_causes(failovers, status)
+
+    def _continue_restored_drains(self, status: Status) -> None:
+        for name, ended_mono in self._restored_drains.items():
+            if (view := status.loadbalancers.get(name)) is not None:
+                state = self._states.setdefault(name, _NameState())
+                state.continue_drains(ended_mono)
+                state.update(view, view, status.at)
+        self._restored_drains = {}
 
     def _update_states(self, status: Status) -> None:
         old_views = self._status.loadbalancers if self._status else {}

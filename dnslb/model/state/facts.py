@@ -67,6 +67,13 @@ class FiringTimes:
     samples: tuple[tuple[float, float], ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class EndedDrain:
+    """The end of the drain of an address that has yet to return to a name."""
+
+    ended_wall: float = 0.0
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -98,6 +105,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """In an instance's own store, the critical alerts that it had yet to send when it stopped."""
     steered_names: Mapping[str, SteeredFacts] = {}
     """The steered names that have been in service, and the TTLs that their drains wait for."""
+    ended_drains: Mapping[str, EndedDrain] = {}
+    """In an instance's own store, the addresses still out after a drain, by `failure_key`."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

@@ -162,6 +162,23 @@ async def test_reload_that_drops_the_broken_receiver_repeats_nothing(
     assert [alert.kind for alert in member.status.value.attention] == ["all-down"]
 
 
+async def test_reload_names_the_incidents_that_stay_open_at_a_removed_receiver(
+    autojump_clock: MockClock,
+) -> None:
+    config = config_with("chat", "pager", "mail")
+    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+        member.inboxes["chat"].is_broken = True
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(PAGE_S)
+        (warning,) = member.notifier.reconfigure(config_with("mail"))
+        (page,) = member.inboxes["pager"].messages
+        assert "a removed receiver (pager)" in warning
+        assert warning.endswith(f"{page.incident.title} ({page.incident.id})")
+        member.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
+        assert member.notifier.reconfigure(None) == []
+
+
 async def test_stopping_replica_resolves_its_page_although_another_receiver_hangs(
     autojump_clock: MockClock,
 ) -> None:
