@@ -4,6 +4,7 @@ python -m tests.generated 1-100          # a range of seeds
 python -m tests.generated -v 17          # one seed, with its steps, DNS changes and dnslb's log
 python -m tests.generated -v 'Scenario(...)'
 python -m tests.generated --real 1-3     # real processes and BIND, in a network namespace
+python -m tests.generated --machines 1-9 # deploys and other work on machines
 """
 
 from __future__ import annotations
@@ -23,35 +24,43 @@ import trio
 from tests.generated import processes, simulation
 from tests.generated.generator import generate_scenario
 from tests.generated.isolation import forbid_real_io, restart_in_fixed_environment
+from tests.generated.machines.fleet import Fleet
+from tests.generated.machines.generator import generate_fleet
+from tests.generated.machines.past_bugs import REGRESSION_FLEETS
+from tests.generated.machines.simulation import run_fleet
 from tests.generated.oracle import Violation
 from tests.generated.past_bugs import REGRESSION_SCENARIOS
-from tests.generated.scenario import Scenario, parse_scenario
+from tests.generated.scenario import Name, Scenario, Step, parse_scenario
 from tests.generated.shrink import shrink_scenario
 
 CPU_S_MAX = 120
 """The limit for one simulated instant. A loop that never waits would stop that time for ever."""
 
 
-def scenarios(text: str) -> Iterator[Scenario]:
-    if text.lstrip().startswith("Scenario"):
-        yield parse_scenario(text)
+def scenarios(text: str, *, has_machines: bool = False) -> Iterator[Scenario | Fleet]:
+    if text.lstrip().startswith(("Scenario", "Fleet")):
+        yield parse_scenario(text, (Scenario, Fleet, Name, Step))
         return
     if text == "past-bugs":
-        yield from REGRESSION_SCENARIOS.values()
+        yield from (REGRESSION_FLEETS if has_machines else REGRESSION_SCENARIOS).values()
         return
+    generate = generate_fleet if has_machines else generate_scenario
     for seed_range in text.split(","):
         first_seed, _, last_seed = seed_range.partition("-")
-        yield from map(generate_scenario, range(int(first_seed), int(last_seed or first_seed) + 1))
+        yield from map(generate, range(int(first_seed), int(last_seed or first_seed) + 1))
 
 
 def find_violation(
-    scenario: Scenario, *, verbose: bool = False, uses_real_processes: bool = False
+    scenario: Scenario | Fleet, *, verbose: bool = False, uses_real_processes: bool = False
 ) -> Violation | None:
     signal.signal(signal.SIGVTALRM, partial(_abort_busy_loop, []))
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX, CPU_S_MAX)
     try:
         run = processes.run_scenario if uses_real_processes else simulation.run_scenario
-        run(scenario, print if verbose else None)
+        if isinstance(scenario, Fleet):
+            run = run_fleet
+        # While dnslbctl runs, `sys.stdout` is its output.
+        run(scenario, partial(print, file=sys.stdout) if verbose else None)
     except Violation as violation:
         return violation
     except Exception as error:  # noqa: BLE001 - reported as the scenario's result
@@ -82,7 +91,9 @@ def main() -> int:
     parser.add_argument(
         "--shrink", type=int, default=3, metavar="N", help="shorten the first N failures"
     )
-    parser.add_argument("--real", action="store_true", help="use real processes and real time")
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--machines", action="store_true", help="run scenarios with machines")
+    kinds.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
     restart_in_fixed_environment()
     if options.real:
@@ -92,7 +103,9 @@ def main() -> int:
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
     count = failures = 0
-    for count, scenario in enumerate(scenarios(options.scenarios), 1):  # noqa: B007 - used below
+    past_bugs = REGRESSION_SCENARIOS | REGRESSION_FLEETS
+    selected = scenarios(options.scenarios, has_machines=options.machines)
+    for count, scenario in enumerate(selected, 1):  # noqa: B007 - used below
         if (
             violation := find_violation(
                 scenario, verbose=options.verbose, uses_real_processes=options.real
@@ -100,7 +113,7 @@ def main() -> int:
         ) is None:
             continue
         failures += 1
-        titles = (title for title, past_bug in REGRESSION_SCENARIOS.items() if past_bug is scenario)
+        titles = (title for title, past_bug in past_bugs.items() if past_bug is scenario)
         print(f"{next(titles, f'seed {scenario.seed}')}: {violation}", flush=True)
         if failures <= options.shrink and not (options.verbose or options.real):
             rule = violation.rule

@@ -5,20 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import MISSING, fields, replace
 
+from tests.generated.machines.fleet import Fleet
 from tests.generated.scenario import Name, Scenario
 
 
 def shrink_scenario(
-    scenario: Scenario, still_fails: Callable[[Scenario], bool], runs_max: int = 120
-) -> Scenario:
+    scenario: Scenario | Fleet, still_fails: Callable[[Scenario | Fleet], bool], runs_max: int = 120
+) -> Scenario | Fleet:
     """Try simpler scenarios, at most ``runs_max``, and return the simplest that ``still_fails``."""
     tried_scenarios = {scenario}
-    for simplify in (
+    simplifiers = (
         _variants_with_fewer_names,
         _variants_with_fewer_steps,
         _variants_with_default_settings,
         _variants_with_fewer_servers,
-    ) * 2:
+    )
+    if isinstance(scenario, Fleet):
+        simplifiers = (_simpler_fleets, _variants_with_fewer_steps)
+    for simplify in simplifiers * 2:
         position = 0
         while len(tried_scenarios) <= runs_max and (
             candidates := list(simplify(scenario))[position:]
@@ -34,6 +38,14 @@ def shrink_scenario(
     return scenario
 
 
+def _simpler_fleets(fleet: Fleet) -> Iterator[Fleet]:
+    for field in fields(Fleet):
+        if field.name not in ("seed", "steps") and getattr(fleet, field.name) != field.default:
+            yield replace(fleet, **{field.name: field.default})
+    for label in fleet.extras:
+        yield replace(fleet, extras=tuple(other for other in fleet.extras if other != label))
+
+
 def _variants_with_fewer_names(scenario: Scenario) -> Iterator[Scenario]:
     names, chunk_size = scenario.names, len(scenario.names)
     while (chunk_size := chunk_size // 2) and chunk_size * 16 > len(names):
@@ -43,7 +55,7 @@ def _variants_with_fewer_names(scenario: Scenario) -> Iterator[Scenario]:
                 yield replace(scenario, names=remaining_names)
 
 
-def _variants_with_fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
+def _variants_with_fewer_steps(scenario: Scenario | Fleet) -> Iterator[Scenario | Fleet]:
     steps = scenario.steps
     for index in reversed(range(len(steps))):
         yield replace(scenario, steps=steps[:index] + steps[index + 1 :])

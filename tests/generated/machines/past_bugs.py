@@ -1,0 +1,47 @@
+"""The shortest scenario with machines for each bug that has been fixed."""
+
+from __future__ import annotations
+
+from tests.generated.machines.fleet import Fleet
+from tests.generated.scenario import Step
+
+_DEPLOY = Step("deploy", period=2)
+_DRAIN = Step("drain", 1)
+
+REGRESSION_FLEETS = {
+    "a server that has left a group is safe to stop too early": Fleet(
+        1, (Step("leave_group", 1, "mail", wait=3), _DRAIN), extras=("mx",)
+    ),
+    "a CNAME's target is safe to stop": Fleet(
+        1, (Step("drain", 1, how="forgets-cnames"),), extras=("alias",)
+    ),
+    "the only working server is safe to stop": Fleet(
+        1, (Step("drain", 1, how="others-crash"),), ttl=20
+    ),
+    "a deploy deletes the A record": Fleet(1, (Step("lose_ipv4", 2), _DEPLOY), is_dual_stack=True),
+    "a renamed server loses its drain": Fleet(
+        1,
+        (
+            _DRAIN,
+            Step("rename", 1),
+            Step("add_service", target="new"),
+            Step("renumber", 1, wait=10),
+        ),
+    ),
+    "clearing a retired server ends its successor's drain": Fleet(
+        1, (_DRAIN, Step("replace", 1, period=1), Step("drain", 1, "setup"), Step("clear_retired"))
+    ),
+    "a deploy continues after it has broken a site": Fleet(
+        1, (Step("deploy", target="s38", how="breaks", period=8),), websites=50
+    ),
+    "a deploy stops at a database replica": Fleet(1, (_DEPLOY,), extras=("db",)),
+    "a site that is broken everywhere stops every deploy": Fleet(
+        1, (Step("break_service", target="s1"), _DEPLOY)
+    ),
+    "a broken site keeps its last server from being drained": Fleet(
+        1, (Step("break_service", 2, "s1", wait=60), Step("break_service", 1, "s1"), _DRAIN)
+    ),
+    "the addresses of a server share the timeout of clear": Fleet(
+        1, (_DEPLOY,), lag_s=35, is_dual_stack=True, is_named=False
+    ),
+}
