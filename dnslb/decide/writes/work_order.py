@@ -8,22 +8,28 @@ stored timers, background commits and the journal. It would compete with the wri
 After `FOLLOW_UP_WAIT_S_MAX`, a command or a watchdog deadline, one *complete pass* runs every stage
 for every name. If enough work is left after that, another large change begins.
 
+Writes that are stuck at the provider do not count. They need no CPU, and their deadlines must be
+stored before a restart can renew them.
+
 Events cannot pile up meanwhile, because all queued reports and results share one pass.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.writes.in_flight import InFlightWriteTracker
 from dnslb.decide.writes.intents import WriteIntentQueue
 from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.dns.records import Plan
 
 SMALL_CHANGE_NAMES_MAX = 100
 """Also the number of names that each pass of a large change evaluates."""
 FOLLOW_UP_WAIT_S_MAX = 10.0
+STUCK_AFTER_S = 2.0
+"""The writes in flight are stuck if none has been sent, or has succeeded, for this long."""
 
 
 class WorkOrder:
@@ -44,6 +50,7 @@ class WorkOrder:
         """When the follow-up has waited long enough; infinite without a large change."""
         self.is_complete_pass = False
         """Whether the current pass must run every stage for every name."""
+        self._now_mono = -math.inf
         self._written_names: set[str] = set()
         """The names that have their selected addresses in DNS, but not yet in their views."""
 
@@ -59,6 +66,7 @@ class WorkOrder:
 
     def begin_pass(self, now_mono: float, *, has_command: bool, watchdog_due_mono: float) -> None:
         """Decide what this pass does. Call this once its votes have queued their names."""
+        self._now_mono = now_mono
         is_overdue = now_mono >= min(self.complete_pass_mono, watchdog_due_mono)
         self.is_complete_pass = has_command or is_overdue
         if self.is_complete_pass:
@@ -96,7 +104,7 @@ class WorkOrder:
     @property
     def has_large_backlog(self) -> bool:
         """Whether a large change still has names to evaluate, or plans to commit or write."""
-        has_writes = bool(self._intents.by_zone or self._in_flight.plans)
+        has_writes = bool(self._intents.by_zone or self._advancing_writes)
         return self._is_large_change and (self.is_evaluating or has_writes)
 
     @property
@@ -110,6 +118,21 @@ class WorkOrder:
         return self.is_evaluating or (bool(self._written_names) and not self.has_large_backlog)
 
     @property
+    def due_mono(self) -> float:
+        """When the follow-up may stop waiting, even without an event."""
+        if self._is_large_change and self._advancing_writes:
+            return min(self.complete_pass_mono, self._stuck_mono)
+        return self.complete_pass_mono
+
+    @property
+    def _stuck_mono(self) -> float:
+        return self._in_flight.progress_mono + STUCK_AFTER_S
+
+    @property
+    def _advancing_writes(self) -> Collection[Plan]:
+        return self._in_flight.plans.values() if self._now_mono < self._stuck_mono else ()
+
+    @property
     def _is_large_change(self) -> bool:
         return self.complete_pass_mono < math.inf
 
@@ -117,6 +140,6 @@ class WorkOrder:
         names = self._balancers.queue | self._written_names
         for intent in self._intents.by_zone.values():
             names.update(change.key.name for change in intent.changes)
-        for plan in self._in_flight.plans.values():
+        for plan in self._advancing_writes:
             names.update(change.key.name for change in plan.changes)
         return names

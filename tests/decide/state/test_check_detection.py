@@ -295,3 +295,19 @@ def test_five_hundred_names_on_a_server_share_its_checks() -> None:
     https_check_rates = [1 / m.interval_s for m in monitors if m.protocol == "https"]
     assert len(https_check_rates) == 500
     assert sum(https_check_rates) <= 1.0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_stored_checks", [False, True])
+def test_checks_of_many_names_are_in_effect_as_soon_as_the_state_is_loaded(
+    monkeypatch: pytest.MonkeyPatch, has_stored_checks: bool
+) -> None:
+    lbs = (auto_checked_balancer(IP_A, IP_B, name=f"n{i}.example.org") for i in range(20))
+    old_sim = ControllerSim(settings(*lbs)).start()
+    if has_stored_checks:
+        keep_reporting_responses(old_sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
+    monkeypatch.setattr("dnslb.decide.controller.FEW_NAMES_MAX", 1)
+    monkeypatch.setattr("dnslb.decide.writes.work_order.SMALL_CHANGE_NAMES_MAX", 1)
+    sim = ControllerSim(old_sim.settings, state=old_sim.state).start(with_lease=False)
+    assert sim.status.is_state_loaded
+    assert sim.checked_monitors == old_sim.checked_monitors != sim.settings.monitors

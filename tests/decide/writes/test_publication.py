@@ -413,7 +413,7 @@ def test_verification_and_rereads_wait_for_the_writes_of_a_large_change() -> Non
     sim = many_zones_sim(101)
     sim.holds_reads = True
     finish_writes(sim, 100)
-    sim.wait(9)
+    sim.wait(1.5)
     assert sim.expected_rrsets_by_zone == {}
     finish_writes(sim, 1)
     sim.wait(0.2)
