@@ -18,6 +18,8 @@ from dnslb.config.reference import (
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.toml import FromFile, TomlDocument
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
+from dnslb.config.tables.server_expansion import ServerExpander
+from dnslb.config.tables.server_groups import ServerGroups
 from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.config.reference_tables import (
@@ -102,7 +104,7 @@ def toml_example() -> dict[str, object]:
 def test_the_example_defines_a_primary_and_a_standby() -> None:
     example = toml_example()
     collector = ProblemCollector()
-    reader = LoadBalancerReader(collector)
+    reader = LoadBalancerReader(collector, servers=ServerExpander(ServerGroups(), collector))
     reader.add_table(example["lb"], FromFile(TomlDocument("", "", example), ("lb",)))
     collector.raise_if_errors()
     (www_lb,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")

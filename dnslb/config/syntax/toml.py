@@ -99,14 +99,20 @@ class TomlDocument:
         return locate_keys(self.text)
 
     def where(self, path: KeyPath) -> str:
-        """Return the location of a key, such as ``dnslb.toml:12: port``.
+        """Return the location of a key, such as ``dnslb.toml:12: port``."""
+        if line_number := self.line_of(path):
+            return f"{self.name}:{line_number}: {format_key_path(path)}"
+        return f"{self.name}: {format_key_path(path)}"
+
+    def line_of(self, path: KeyPath) -> int:
+        """Return the line of a key or of its nearest parent; 0 if the file has neither.
 
         Line numbers are computed on first use.
         """
         for length in range(len(path), 0, -1):
             if line_number := self._line_by_key.get(path[:length]):
-                return f"{self.name}:{line_number}: {format_key_path(path)}"
-        return f"{self.name}: {format_key_path(path)}"
+                return line_number
+        return 0
 
 
 @dataclass(frozen=True, slots=True)

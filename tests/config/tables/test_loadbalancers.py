@@ -10,7 +10,7 @@ import trustme
 
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems, describe_value
-from dnslb.config.tables import loadbalancers
+from dnslb.config.tables import endpoint_limit
 from dnslb.config.tables.table_keys import (
     LB_KEYS,
     AutoCheckKeys,
@@ -523,7 +523,7 @@ def test_questionable_options_give_warnings(loader: ConfigLoader, toml: str, mes
 def test_total_number_of_endpoints_is_limited(
     loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 100)
+    monkeypatch.setattr(endpoint_limit, "ENDPOINTS_MAX", 100)
 
     def lb_table_toml(lb_count: int) -> str:
         lb_lines = (f'"x{i}.example" = ["tcp://192.0.2.1:1"]' for i in range(lb_count))
@@ -537,7 +537,7 @@ def test_total_number_of_endpoints_is_limited(
 def test_file_with_too_many_endpoints_is_refused_before_any_is_parsed(
     loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, value_template: str
 ) -> None:
-    monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
+    monkeypatch.setattr(endpoint_limit, "ENDPOINTS_MAX", 2)
     value_toml = value_template.format('"invalid://192.0.2.1:1"')
     toml = "[lb]\n" + "".join(f'"x{i}.example" = {value_toml}\n' for i in range(3))
     assert loader.problems(toml) == ["more than 2 endpoints are configured"]
@@ -547,7 +547,7 @@ def test_file_with_too_many_endpoints_is_refused_before_any_is_parsed(
 def test_flags_after_the_endpoint_limit_are_not_parsed(
     monkeypatch: pytest.MonkeyPatch, is_startup: bool
 ) -> None:
-    monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
+    monkeypatch.setattr(endpoint_limit, "ENDPOINTS_MAX", 2)
     flags = [f"--lb=x{i}.example=tcp://192.0.2.1:1" for i in range(3)]
     with pytest.raises(ConfigProblems) as exc_info:
         load_config(["--election=singleton", *flags, "--lb=invalid"], {}, is_startup=is_startup)

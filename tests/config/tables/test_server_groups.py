@@ -109,8 +109,7 @@ def test_bad_line_is_one_error_and_freezes_only_its_groups_names_at_startup(load
 @pytest.mark.parametrize(
     ("value", "message"),
     [
-        ('["webb"]', "there is no table [servers.webb]; did you mean web?"),
-        ('["web1"]', 'web1 is a server, but a load balancer lists groups; write "web"'),
+        ('["webb"]', "[servers] has no server or group webb; did you mean web?"),
         ('["web", "web"]', "web is listed twice"),
         ('["192.0.2.2", "web"]', "web2 is listed twice"),
         ('["web", "192.0.2.2"]', "192.0.2.2 is listed twice"),
@@ -137,3 +136,11 @@ def test_wrong_use_of_a_group_is_reported_at_the_load_balancer(loader, value, me
 def test_malformed_table_is_an_error_even_if_unused(loader, text, message):
     (problem,) = loader.problems(f"{text}\n{UNNAMED}")
     assert message in problem
+
+
+def test_discovered_address_gets_the_name_of_its_server(loader):
+    (listed,) = loader.load('[lb]\n"a.example.org" = ["tcp://192.0.2.2:80"]').loadbalancers
+    (lb,) = loader.load(f'{WEB}[lb]\n"a.example.org" = ["tcp://pool.example.org:80"]').loadbalancers
+    discovered = replace(lb, endpoints=listed.endpoints, found=listed.endpoints)
+    assert discovered.server_by_address == {"192.0.2.2": "web2"}
+    assert discovered.select("web2.") == list(listed.endpoints)
