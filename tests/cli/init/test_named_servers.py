@@ -9,6 +9,7 @@ import trio
 
 from dnslb.cli.init import named_servers
 from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.prompts import prompt_for_servers
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName
@@ -34,8 +35,9 @@ def resolver(monkeypatch):
 
 
 def survey(label, *addresses, port=25):
+    web = None if port else WebProbeResult((), None)
     return SurveyedName(
-        f"{label}.example.org", BIND_ZONE_LOCATION, ExistingRecords(addresses), port
+        f"{label}.example.org", BIND_ZONE_LOCATION, ExistingRecords(addresses), port, web=web
     )
 
 
@@ -58,12 +60,15 @@ def test_unusable_host_name_is_refused(host, message):
         trio.run(named_servers.resolve_servers, ["web1.example.org", host])
 
 
-def test_names_share_a_group_only_if_it_leaves_their_endpoints_unchanged(tmp_path):
+def test_renumbering_a_machine_is_one_line_and_naming_it_changes_no_endpoint(tmp_path):
     surveys = [
         survey("a", *WEB1, *WEB2),
         survey("b", *WEB2, *WEB1, "192.0.2.9"),
         survey("ipv4", WEB1[0], WEB2[0]),
         survey("imap", *WEB1, *WEB2, port=143),
+        survey("www", *WEB1, *WEB2, port=0),
+        survey("intra", *WEB1, port=0),
+        survey("mixed", *WEB1, WEB2[1], port=0),
         survey("other", "192.0.2.9"),
     ]
     plain = render_config(surveys)
@@ -74,7 +79,12 @@ def test_names_share_a_group_only_if_it_leaves_their_endpoints_unchanged(tmp_pat
         return {lb.name: set(lb.endpoints) for lb in lbs}
 
     assert endpoints(named) == endpoints(plain)
-    assert list(tomllib.loads(named)["servers"]) == ["port-25", "port-25-group-2", "port-143"]
+    settings = [line for line in named.splitlines() if not line.startswith("#")]
+    (line,) = (line for line in settings if any(a in line for a in WEB1))
+    assert line == 'web1 = ["192.0.2.1", "2001:db8::1"]'
+    assert list(tomllib.loads(named)["servers"]) == ["web"]
+    for expected in ('["web"]', '["web1"]', '["web1", "web2.ipv6"]', '["smtp://{web.ipv4}:25"]'):
+        assert expected in named
     assert "servers" not in tomllib.loads(plain)
     assert "# [servers.web]" in plain
 
