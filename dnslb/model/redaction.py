@@ -120,6 +120,11 @@ class Scrubber:
 NO_SECRETS = Scrubber()
 
 
+def command_scrubber(arguments: Iterable[str]) -> Scrubber:
+    """Return a scrubber for the URLs in a command, such as curl, that may print their reply."""
+    return Scrubber(urls=re.findall(r"""\w+://[^\s"']+""", " ".join(arguments)))
+
+
 def header_secrets(value: str) -> Iterator[str]:
     """Yield the secrets in a header: its value, and any token, Basic password or cookie in it."""
     yield value

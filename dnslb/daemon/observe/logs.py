@@ -16,11 +16,13 @@ import sys
 from collections import deque
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import TextIO
 
 from dnslb.api.text import JOINERS
-from dnslb.config.syntax.value_parsing import REDACTED_TEXT, Secret
+from dnslb.config.syntax.value_parsing import Secret
 from dnslb.errors import InvalidValue
+from dnslb.model.redaction import Scrubber
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.system.journald import JournaldFormatter, is_journald_stream
 from dnslb.net.system.replaced_files import ReplacementWarning
@@ -107,21 +109,23 @@ def secret_file_of(secret: Secret | None) -> SecretFile | None:
     return SecretFile(secret.file, refresh_secret)
 
 
+@lru_cache(maxsize=1)
+def _scrubber_for(configured: frozenset[str], reread: tuple[str, ...]) -> Scrubber:
+    """Return the same scrubber until the secrets change, because its first call encodes them."""
+    return Scrubber((*configured, *reread))
+
+
 class _MaskingFormatter(logging.Formatter):
     """The base of both log formats: masks secrets and keeps each value on one line."""
 
     def __init__(self, secrets: Iterable[Secret]) -> None:
         super().__init__()
         secret_values = {secret.reveal() for secret in secrets}
-        maskable_texts = (text for text in secret_values if len(text) >= SECRET_LENGTH_MIN)
-        # Mask the longest secret first, since one may contain another.
-        self._secrets_to_mask = sorted(maskable_texts, key=len, reverse=True)
+        self._secrets = frozenset(text for text in secret_values if len(text) >= SECRET_LENGTH_MIN)
 
     def _sanitize(self, value: object) -> str:
         """Return ``value`` as a single line of limited length, with secrets masked."""
-        text = str(value)
-        for secret in (*self._secrets_to_mask, *_runtime_secrets):
-            text = text.replace(secret, REDACTED_TEXT)
+        text = _scrubber_for(self._secrets, tuple(_runtime_secrets))(str(value))
         if not text.isprintable():
             chars = (c if c.isprintable() or c in JOINERS else f"\\x{ord(c):02x}" for c in text)
             text = "".join(chars)

@@ -13,11 +13,14 @@ from typing import IO, NamedTuple
 
 import trio
 
+from dnslb.model.redaction import NO_SECRETS, Scrubber
 from dnslb.model.sanitize_text import single_line
 
 log = logging.getLogger(__name__)
 
-OUTPUT_TAIL_BYTES_MAX = 300
+OUTPUT_TAIL_LENGTH_MAX = 300
+_MASKED_BYTES_MAX = 16 * 1024
+"""Far more than the tail, so that a secret that ends in it is recognized."""
 STDERR_BYTES_MAX = 4096
 OUTPUT_GRACE_S = 0.1
 """How long to wait for the rest of a command's output, which a background process may keep open."""
@@ -62,19 +65,20 @@ async def run_command(
     grace_s: float = 0.0,
     environment: Mapping[str, str] | None = None,
     stdin: bytes = b"",
+    scrub: Scrubber = NO_SECRETS,
 ) -> SubprocessResult:
     """Run a command and return its result. On timeout, kill its whole process group.
 
     ``grace_s`` is how long it may continue after a cancellation. If ``environment`` is None, it
-    inherits this process's. Raises `OSError` or ValueError if the command cannot be started, and
-    `TimeoutError` if starting takes too long.
+    inherits this process's. ``scrub`` masks the output before it is shortened. Raises `OSError` or
+    ValueError if the command cannot be started, and `TimeoutError` if starting takes too long.
     """
     with tempfile.TemporaryFile() as output_file, tempfile.TemporaryFile() as input_file:
         input_file.write(stdin)
         input_file.seek(0)
         process = await _spawn(arguments, environment, input_file, output_file, subprocess.STDOUT)
         exit_code = await _wait_for_exit(process, timeout_s, grace_s)
-        return SubprocessResult(exit_code, _read_output_tail(output_file))
+        return SubprocessResult(exit_code, _read_output_tail(output_file, scrub))
 
 
 async def capture_command(
@@ -205,7 +209,8 @@ async def _wait_for_exit(process: trio.Process, timeout_s: float, grace_s: float
     return None
 
 
-def _read_output_tail(output_file: IO[bytes]) -> str:
+def _read_output_tail(output_file: IO[bytes], scrub: Scrubber) -> str:
     size = output_file.seek(0, os.SEEK_END)
-    output_file.seek(max(0, size - OUTPUT_TAIL_BYTES_MAX))
-    return single_line(output_file.read(OUTPUT_TAIL_BYTES_MAX).decode(errors="replace"))
+    start = output_file.seek(max(0, size - _MASKED_BYTES_MAX))
+    text = scrub(output_file.read(_MASKED_BYTES_MAX).decode(errors="replace"), is_cut=start > 0)
+    return single_line(text[-OUTPUT_TAIL_LENGTH_MAX:])

@@ -90,6 +90,13 @@ def test_secrets_are_masked_in_messages_fields_and_tracebacks(as_json: bool) -> 
     assert "cab" in stream.getvalue()
 
 
+@pytest.mark.parametrize("echo", ["made%2Fup%261", "made/up&amp;1", "bWFkZS91cCYx"])
+def test_encoded_secret_is_masked(echo: str) -> None:
+    stream = capture_logs(secrets=("made/up&1",))
+    log.info("rejected %s today", echo)
+    assert "rejected *** today" in stream.getvalue()
+
+
 def test_a_traceback_is_indented() -> None:
     stream = capture_logs()
     try:

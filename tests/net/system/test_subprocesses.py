@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.model.redaction import command_scrubber
 from dnslb.net.system.subprocesses import run_command, safe_environment
 
 
@@ -18,6 +19,13 @@ async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> No
         ["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n"
     )
     assert exit_and_output == (3, "first given")
+
+
+async def test_output_is_masked_before_it_is_cut() -> None:
+    scrub = command_scrubber(["curl", "https://chat.example/in/madeup4711madeup4711"])
+    output = f"cannot POST /in/madeup4711madeup4711 {'.' * 285}"
+    result = await run_command(["cat"], 60.0, stdin=output.encode(), scrub=scrub)
+    assert result.output_tail == f"cannot POST *** {'.' * 285}"[-300:]
 
 
 async def test_command_that_ignores_stdin_does_not_block() -> None:
