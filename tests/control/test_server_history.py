@@ -45,6 +45,27 @@ def test_server_is_partly_down_while_some_checks_pass():
     assert row["recent_outages"] == [{"since": to_time(20), "ended_at": to_time(50)}]
 
 
+@pytest.mark.parametrize(
+    ("later", "other_server", "ends"),
+    [
+        pytest.param([], [], [20], id="removed"),
+        pytest.param([], [(20, None), (30, "up")], [20], id="removed-during-a-restart"),
+        pytest.param([(50, "up")], [], [20], id="added-again"),
+        pytest.param([(50, "down")], [], [None, 20], id="added-again-while-down"),
+        pytest.param([(20.1, "down")], [], [None], id="check-replaced"),
+        pytest.param([(33, "down")], [(20, None), (30, "up")], [None], id="restart"),
+        pytest.param([], [(20, None)], [None], id="journal-ends"),
+    ],
+)
+def test_removal_ends_an_outage_but_a_gap_in_the_journal_does_not(later, other_server, ends):
+    records = [
+        record("a", (0, "up"), (10, "down"), (20, None), *later),
+        record("a", (0, "up"), *other_server, address="192.0.2.2"),
+    ]
+    (row,) = server_availability(records, 100, [ADDRESS])
+    assert [o["ended_at"] for o in row["recent_outages"]] == [end and to_time(end) for end in ends]
+
+
 def test_csv_has_only_plain_values():
     rows = server_availability([record("a", (0, "up"), (10, "down"))], 100)
     header, line = to_csv(rows).splitlines()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import NamedTuple
@@ -16,6 +18,7 @@ from dnslb.api.server_names import (
     group_by_server,
 )
 from dnslb.control.history.availability import HealthRecord
+from dnslb.control.history.merge import CLOCK_SKEW_S_MAX
 from dnslb.model.grouping import group_by
 
 TIMELINE_SLICES = 168
@@ -51,10 +54,12 @@ def server_availability(
     endpoints = [record for record in records if record.address and record.transitions]
     start_wall = min((record.transitions[0][0] for record in endpoints), default=until_wall)
     by_address = group_by(endpoints, lambda record: record.address)
+    was_recording = cache(partial(_has_any_state, endpoints))
     rows = []
     for server, group in group_by_server(by_address, server_by_address).items():
         if addresses is None or any(address in addresses for address in group):
-            row = _summarize([r for a in group for r in by_address[a]], start_wall, until_wall)
+            own_records = [record for address in group for record in by_address[address]]
+            row = _summarize(own_records, start_wall, until_wall, was_recording)
             if server not in group:
                 row["server_name"] = server
                 row["addresses"] = group
@@ -118,14 +123,17 @@ def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition
 
 
 def _summarize(
-    records: Sequence[HealthRecord], start_wall: float, until_wall: float
+    records: Sequence[HealthRecord],
+    start_wall: float,
+    until_wall: float,
+    was_recording: Callable[[float], bool],
 ) -> messages.ServerAvailability:
     seconds = dict.fromkeys((*_LETTERS, "unknown"), 0.0)
     timeline = ["?"] * TIMELINE_SLICES
     slice_s = (until_wall - start_wall) / TIMELINE_SLICES
     transitions = [step for step in _server_transitions(records) if step.wall < until_wall]
     transitions.append(_Transition(until_wall, None))
-    outages = _find_outages(transitions)
+    outages = _find_outages(transitions, was_recording)
     for (from_wall, state, _), (to_wall, _, _) in pairwise(transitions):
         if state is None:
             continue
@@ -158,21 +166,50 @@ def _summarize(
     }
 
 
-def _find_outages(transitions: Sequence[_Transition]) -> list[_Outage]:
+def _has_any_state(records: Iterable[HealthRecord], wall: float) -> bool:
+    """Return whether the journal has the state of any endpoint at this time."""
+    for record in records:
+        index = bisect_right(record.transitions, wall, key=itemgetter(0))
+        if index and record.transitions[index - 1][1] is not None:
+            return True
+    return False
+
+
+def _was_removed(
+    start_wall: float, end_wall: float, until_wall: float, was_recording: Callable[[float], bool]
+) -> bool:
+    """Return whether a server lacks a state for a period because no name had it.
+
+    Otherwise dnslb was stopped or lost its journal, and then no other server has a state either.
+    """
+    if end_wall == until_wall and was_recording(until_wall):
+        return True  # It is still absent, and may have been removed during a restart.
+    soon_wall = start_wall + CLOCK_SKEW_S_MAX
+    return soon_wall < end_wall and was_recording(soon_wall)
+
+
+def _find_outages(
+    transitions: Sequence[_Transition], was_recording: Callable[[float], bool]
+) -> list[_Outage]:
     """Return the outages, oldest first.
 
-    As for an endpoint, an outage lasts through a restart of dnslb or unknown health. A drain ends
-    it, but it continues after the drain if no check has passed meanwhile.
+    As for an endpoint, an outage lasts through a restart of dnslb or unknown health. Removing the
+    server ends it. So does a drain, but it continues afterwards if no check has passed meanwhile.
     """
     outages: list[_Outage] = []
+    until_wall = transitions[-1].wall
     has_recovered = True
     for (wall, state, is_passing), following in pairwise(transitions):
         if state == "down":
             start_wall, _, down_s = _Outage(wall, None, 0.0) if has_recovered else outages.pop()
             outages.append(_Outage(start_wall, None, down_s + following.wall - wall))
             has_recovered = False
-        elif state not in (None, "unknown"):
-            has_recovered |= is_passing
-            if outages and outages[-1].end_wall is None:
-                outages[-1] = outages[-1]._replace(end_wall=wall)
+            continue
+        if has_recovered or state == "unknown":
+            continue
+        if state is None and not _was_removed(wall, following.wall, until_wall, was_recording):
+            continue
+        has_recovered = is_passing or state is None
+        if outages[-1].end_wall is None:
+            outages[-1] = outages[-1]._replace(end_wall=wall)
     return outages
