@@ -80,14 +80,19 @@ def may_be_server_name(text: str) -> bool:
     return label[:1].isalpha() and label.replace("-", "").isalnum()
 
 
+def first_label(text: str) -> str:
+    """Return the server that an argument such as `web1.example.org` or `{web1}` may stand for."""
+    return text.strip().strip("{}").partition(".")[0].lower()
+
+
 def explain_unknown_server(
     text: str, servers_by_group: Mapping[str, Sequence[str]], file: str = "the configuration"
 ) -> str:
     """Explain why an argument selects no server in ``file``; "" if it cannot be meant as one."""
-    if not may_be_server_name(text):
-        return ""
-    name = text.strip().removesuffix(".").lower()
+    name = first_label(text)
     servers = sorted(set[str]().union(*servers_by_group.values()))
+    if not may_be_server_name(text):
+        return f"for the whole server, give its name: {name}" if name in servers else ""
     if name in servers:
         return f"that server is in {file}, but no selected load balancer has its addresses"
     if name in servers_by_group:

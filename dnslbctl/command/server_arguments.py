@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.api.server_names import explain_unknown_server, may_be_server_name
+from dnslb.api.server_names import explain_unknown_server, first_label, may_be_server_name
 from dnslbctl.client import Client, query
 
 
@@ -21,7 +21,7 @@ def is_in_server_tables(client: Client, text: str) -> bool:
 
 def unknown_server_hint(client: Client, text: str) -> str:
     """Explain why an argument selects no server; "" if no servers are named, or it names none."""
-    groups = _fetch_groups(client, text)
+    groups = _fetch_groups(client, first_label(text))
     return explain_unknown_server(text, groups) if groups else ""
 
 

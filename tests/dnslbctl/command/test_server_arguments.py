@@ -61,6 +61,34 @@ def test_group_is_explained(served, cli, line):
     assert GROUP_HINT in cli.ctl(*line.split(), "front")[2]
 
 
+@pytest.mark.parametrize("argument", ["web2.example.org", "web2.ipv4", "{web2}"])
+def test_drain_of_a_host_name_or_reference_suggests_the_server(served, cli, argument):
+    exit_code, _, error = cli.ctl("drain", argument, "--reason", "r")
+    assert (exit_code, served.commands) == (1, [])
+    assert "give its name: web2" in error
+    assert "give its name: web2" in served.sim.command("drain", argument).sentence
+
+
+@pytest.mark.parametrize("line", ["drain web1 --reason r", "force-down web1 --reason r --for 1h"])
+def test_withdrawal_refuses_different_values_of_lb(served, cli, line):
+    arguments = [*line.split(), "--lb", "www.example.org"]
+    exit_code, _, error = cli.ctl("--lb", "web1.example.org", *arguments)
+    assert (exit_code, served.commands) == (2, [])
+    assert "takes only one --lb" in error
+    assert cli.ctl("--lb", "WWW.example.org.", *arguments)[0] == 0
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["clear web1 --lb web1.example.org --lb www.example.org", "servers --state down --state up"],
+)
+def test_other_commands_warn_that_only_the_last_selector_applies(served, cli, line):
+    *_, option, value = line.split()
+    exit_code, _, error = cli.ctl(*line.split())
+    assert exit_code == 0
+    assert f"uses only the last {option} ('{value}')" in error
+
+
 def test_api_explains_a_group(served):
     assert GROUP_HINT in served.sim.command("drain", "front").sentence
 
