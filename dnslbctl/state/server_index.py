@@ -195,4 +195,6 @@ def _to_use(lb: BalancerModel, row: EndpointRow, server_name: str) -> ServerUse:
         lb.head["state"],
         server_name,
         row.address,
+        row.priority,
+        lb.head["desired"],
     )

@@ -10,6 +10,7 @@ import pytest
 from dnslb.model.views.drain_progress import DrainProgress
 from dnslbctl.connection.session import CommandSession
 from dnslbctl.text.output import Terminal
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.dnslbctl.shared_servers import MACHINES, named_servers, serving
 
 V4, V6 = WEB2 = MACHINES["web2"]
@@ -93,3 +94,25 @@ def test_suggested_approval_covers_both_families(serve, cli):
     lines = lines_of(cli, "approve", "--withdrawals", "web2", "web3", "--yes")
     assert "withdraw web2, web3 from 6 names, leaving web1" in lines
     assert served.published() == set(MACHINES["web1"])
+
+
+@pytest.mark.parametrize(
+    ("width", "endings"),
+    [(110, ["2 of 2", "standby in 1 name", "standby"]), (None, ["2 of 2", "1 of 2", "0 of 1"])],
+)
+def test_standby_is_labelled_on_a_terminal(serve, cli, width, endings):
+    standbys = (make_endpoint(f"tcp://192.0.2.{n}:80", priority=1) for n in (2, 3))
+    intra = make_balancer("intra.example.org", "192.0.2.1", *standbys)
+    www = make_balancer("www.example.org", "192.0.2.1", "192.0.2.2")
+    sim = ControllerSim(settings(intra, www)).start()
+    sim.vote_all("up")
+    sim.wait(10)
+    serve(sim, width)
+    for row, ending in zip(lines_of(cli, "servers")[1:], endings, strict=True):
+        assert row.endswith(ending)
+
+
+@pytest.mark.parametrize("order", ["state", "name"])
+def test_removed_address_is_listed_last(serve, cli, order):
+    serve(named_servers(1)).remove("192.0.2.1", 30)
+    assert lines_of(cli, "servers", "--sort", order)[-1].startswith("192.0.2.1 ")

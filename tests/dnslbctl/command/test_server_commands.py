@@ -243,7 +243,7 @@ def test_removed_address_stays_visible_while_it_is_cached(served, cli, monkeypat
     assert FAILED[0] not in cli.ctl("servers")[1]
     use_terminal(monkeypatch)
     assert FAILED[0] not in cli.ctl("servers", "--json")[1] + cli.ctl("servers", HEALTHY)[1]
-    row = cli.ctl("servers")[1].splitlines()[1]
+    row = cli.ctl("servers")[1].splitlines()[-1]
     assert all(text in row for text in (FAILED[0], "removed", "0 of 6", "may be cached for 51s"))
 
 

@@ -232,7 +232,7 @@ def test_removed_address_keeps_its_row_while_the_daemon_follows_it(served):
         await driver.wait_text("6 of 6")
         served.remove(FAILED[0], cached_s=51)
         await driver.wait_text("0 of 6  may be cached for 51s")
-        await driver.press("g", "enter")
+        await driver.press("G", "enter")
         await driver.wait_text("no longer an endpoint")
         await driver.press("escape")
         served.daemon.fake_ops.drains = {}
