@@ -29,7 +29,8 @@ from tests.system.waiting import wait_for
 class WebServer:
     """An nginx in front of an application that drops a share of its requests, which gives a 502."""
 
-    def __init__(self, directory: Path, address: str, netns: NetNamespace) -> None:
+    def __init__(self, directory: Path, name: str, address: str, netns: NetNamespace) -> None:
+        self.name = name
         self.address = address
         self.error_share = 0.0
         self.failing_turns: tuple[int, ...] | None = None
@@ -94,10 +95,13 @@ class ReadmeInstallation:
         self._netns = NetNamespace(pid=network.hosts["dnslb"].pid)
         self._bind = BindSetup(directory, start_named, netns=self._netns)
         self._readme_config = tomllib.loads(code_blocks("README.md", "toml")[0])
-        ((self.name, addresses),) = self._readme_config["lb"].items()
-        self.servers = [WebServer(directory / a, a, network.hosts["web"]) for a in addresses]
-        for address in addresses:
-            network.add_address("web", address)
+        ((self.name, (group,)),) = self._readme_config["lb"].items()
+        self.servers = [
+            WebServer(directory / name, name, address, network.hosts["web"])
+            for name, (address,) in self._readme_config["servers"][group].items()
+        ]
+        for server in self.servers:
+            network.add_address("web", server.address)
         self._members = [MemberHost(directory, f"m{i}", self._netns) for i in range(member_count)]
         self._messages_file = directory / "messages"
         self._messages_file.touch()

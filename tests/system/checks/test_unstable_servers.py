@@ -52,7 +52,7 @@ def survivor_is_overloaded(site):
         if site.messages:
             paged_at = min(paged_at, time.monotonic())
         time.sleep(1)
-    overload = f"Overload is a likely cause, because it went down after {failed.address}"
+    overload = f"Overload is a likely cause, because it went down after {failed.name}"
     assert_one_page(site, overload)
 
 
@@ -74,7 +74,7 @@ def name_is_briefly_down_three_times(site):
 def assert_one_warning(site, server, counts):
     text = only_message(site, "warning")["text"]
     assert re.search(counts, text), text
-    assert f"dnslbctl drain {server.address}" in text
+    assert f"dnslbctl drain {server.name}" in text
     assert re.search(counts, site.ctl("why", site.name))
 
 

@@ -151,6 +151,8 @@ def test_tutorial_shows_the_output_of_its_commands(
         expect_output(step_with("dnslbctl why"), why_output)
         user.run_step(next(step for step in code_blocks(page, "sh") if step.startswith("python3")))
         user.wait_for_octets(1, 2)
+        user.run_step(step_with("dnslbctl drain"))
+        user.wait_for_octets(1, 2)
         user.run_step(step_with("echo 'api"))
         wait_until(lambda: bool(held_ids()))
         user.run_step(step_with("approve ID").replace("approve ID", f"approve {held_ids()[0]}"))
@@ -433,7 +435,8 @@ def test_readme_configuration_fails_over_with_a_real_named(
     config = tomllib.loads(toml)
     toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
     toml = toml.replace(config["bind-key-file"], str(dns_setup.key_file))
-    ((name, (endpoint_a, endpoint_b)),) = config["lb"].items()
+    ((name, (group,)),) = config["lb"].items()
+    (endpoint_a,), (endpoint_b,) = config["servers"][group].values()
     command = "dnslb run --config dnslb.toml"
     assert f"`{command}`" in (ROOT / "README.md").read_text()
     servers_script = "".join(
