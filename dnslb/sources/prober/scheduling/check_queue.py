@@ -52,7 +52,7 @@ Lane = dict[Probe, None]
 """An ordered set of waiting pages."""
 
 
-class PageQueue:
+class CheckQueue:
     """The pages of one server that wait for a check.
 
     The caller fills and empties ``sweep_lanes`` itself. ``postponement`` and ``should_yield``

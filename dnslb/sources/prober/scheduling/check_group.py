@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.scheduling.page_queue import Lane
+from dnslb.sources.prober.scheduling.check_queue import Lane
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, RISING_STATES
 
@@ -35,7 +35,7 @@ class PageSweep:
 
     def __init__(self, old_vote: int) -> None:
         self.lane: Lane = {}
-        """The pages that remain to be checked. The server's `PageQueue` takes them out."""
+        """The pages that remain to be checked. The server's `CheckQueue` takes them out."""
         self._old_vote = old_vote
         self._changed_count = 0
         self._unchanged_count = 0
@@ -66,7 +66,7 @@ class PageSweep:
         self.lane.clear()
 
 
-class PageGroup:
+class CheckGroup:
     """The pages of one server that are likely to fail and recover together."""
 
     def __init__(self) -> None:
