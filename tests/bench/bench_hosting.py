@@ -9,7 +9,8 @@ The rows are:
     kill         from killing a web server until it has left all names
     recovery     from starting a killed server until it is back in all names
     limited      the same as kill, while each process has a third of a core
-    application  the same if the server returns 502 for all sites; PowerDNS checks only the port
+    application  the same as kill, if all sites return 502; PowerDNS checks only the port
+    hang         the same as kill, if nginx accepts requests that the application never answers
     restart      the same as kill, if the program has only just been started again
 
 Each change is timed at the primary, and then at the secondary. CPU and memory are those of the
@@ -49,7 +50,7 @@ from tests.system.reference.name_servers import PRIMARY, SECONDARY, ZONE
 from tests.system.reference.web_server import WebServer
 
 SMALLEST = "--names 10 --zones 10 --programs dnslb --rows kill recovery"
-ROWS = ("idle", "kill", "recovery", "limited", "application", "restart")
+ROWS = ("idle", "kill", "recovery", "limited", "application", "hang", "restart")
 PROGRAMS = ("dnslb", "powerdns", "baseline")
 DEFAULT_NAME_COUNTS = (200, 2000)
 DEFAULT_ZONE_COUNT = 1000
@@ -162,6 +163,7 @@ class Trial:
             "recovery": self._recovery,
             "limited": self._limited,
             "application": self._application,
+            "hang": self._hang,
             "restart": self._restart,
         }
         if row != "recovery":
@@ -193,6 +195,11 @@ class Trial:
             return "not detected"
         return self._failover(self._site.servers[2], lambda server: server.fail_requests(100))
 
+    def _hang(self) -> str:
+        if isinstance(self._program, PowerDnsOnSite):
+            return "not detected"
+        return self._failover(self._site.servers[0], WebServer.hang)
+
     def _restart(self) -> str:
         self._program.stop()
         self._program.start()
@@ -205,7 +212,7 @@ class Trial:
         return self._time_change(lambda: fail(server))
 
     def _recovery(self) -> str:
-        if self._failed_server is not self._site.servers[0]:  # The previous row was not `kill`.
+        if list(self.results)[-1] != "kill":
             self._repair()
             self._failover(self._site.servers[0])
             time.sleep(SETTLE_S)

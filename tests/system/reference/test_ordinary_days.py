@@ -16,7 +16,7 @@ from itertools import permutations
 
 import pytest
 
-from tests.system.reference.clients import Clients
+from tests.system.reference.clients import NO_ADDRESS, Clients
 from tests.system.reference.firewall import banned_ipv4_checks
 from tests.system.reference.installation import reference_installation
 from tests.system.reference.observer import VERIFY_TIMEOUT_S, WARNING_DEADLINE_S, observing
@@ -156,6 +156,32 @@ def short_outage(site, observer, views):
     assert observer.failures
 
 
+def hung_application(site, observer, views):
+    primary = site.servers[0]
+    primary.hang()
+    site.wait(lambda: not any(is_published(site, address) for address in primary.addresses))
+    assert any("presumed down" in site.ctl("why", name) for name in site.names)
+    observer.wait_until_clients_work()
+    views.assert_agreement(primary)
+    primary.end_hang()
+    assert_recovery(site, observer, views)
+    assert observer.failures
+    assert site.pager.messages == []
+
+
+def short_database_restart(site, observer, views):
+    for server in site.servers:
+        server.fail_requests(100)
+    time.sleep(3)
+    for server in site.servers:
+        server.fail_requests(0)
+    time.sleep(20)  # A failure that dnslb still assumed would have paged by now.
+    assert_recovery(site, observer, views)
+    assert observer.failures
+    assert not [failure for failure in observer.failures if failure.cause == NO_ADDRESS]
+    assert site.pager.messages == []
+
+
 def servers_ban_the_ipv4_checks(site, observer, views):
     with banned_ipv4_checks(site):
         addresses = [server.ipv4 for server in site.servers]
@@ -270,6 +296,8 @@ DAYS = (
     renumbering,
     server_stays_down_after_maintenance,
     short_outage,
+    hung_application,
+    short_database_restart,
     servers_ban_the_ipv4_checks,
     bad_deploy,
     primary_is_drained_by_its_ipv4_address,
@@ -279,6 +307,11 @@ DAYS = (
     crash_after_the_zone_has_moved,
     server_keeps_crashing,
 )
+MANY_NAMES = {"name_count": 50, "standby_count": 8}
+SIZE_BY_DAY = {hung_application: MANY_NAMES, short_database_restart: MANY_NAMES}
+"""These days need servers whose pages are checked infrequently."""
+FIRST_START_S_MAX = 300
+"""The slow application has to serve the first checks of every name and member."""
 SETUPS = {
     "single": {"has_server_names": True},
     "cluster": {"has_server_names": True, "member_count": 3},
@@ -301,9 +334,10 @@ def _high_priority():
 @pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.parametrize("day", DAYS)
 def test_failing_clients_are_reported_and_all_views_agree(tmp_path, day, setup):
-    with reference_installation(tmp_path, ttl_s=5, has_application=True, **SETUPS[setup]) as site:
+    options = SETUPS[setup] | SIZE_BY_DAY.get(day, {})
+    with reference_installation(tmp_path, ttl_s=5, has_application=True, **options) as site:
         site.config["json-logging"] = True
         site.start()
-        site.wait_until_healthy()
+        site.wait_until_healthy(FIRST_START_S_MAX)
         with running_views(site) as views, observing(site) as observer:
             day(site, observer, views)

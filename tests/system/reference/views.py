@@ -18,6 +18,7 @@ from tests.system.reference.web_server import WebServer
 
 SETTLE_TIMEOUT_S = 240
 """After a restart, an incident resolves no sooner than two minutes later."""
+DOWN_EVENT_PREFIXES = ("down", "health check failed", "presumed down")
 SEVERITIES = ("critical", "warning")
 Answer = tuple[str, object]
 """A question, and one view's answer."""
@@ -121,7 +122,7 @@ class Views:
             elif fields.get("event") == "verdict":
                 label, _, text = record["msg"].partition(": ")
                 address = label.split()[-1].strip("()")  # It follows the server's name, if any.
-                is_down_by_address[address] = text.startswith(("down", "health check failed"))
+                is_down_by_address[address] = text.startswith(DOWN_EVENT_PREFIXES)
         firing = [alert for alert in alert_by_key.values() if alert["state"] == "firing"]
         yield f"alerts of {member.name}", _kinds_and_severities(firing)
         # An address that was removed while it was down never gets another health event.

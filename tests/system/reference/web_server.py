@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 from tests.doubles.nginx import running_nginx
 from tests.patience import poll_attempts
 from tests.system.faults.network import NetNamespace
-from tests.system.ports import HOST
+from tests.system.ports import HOST, free_port
 from tests.system.reference.application import PAGE_S, STARTUP_S, Application
 
 SERVER_NUMBERS = (1, 2, 3)
@@ -47,6 +48,8 @@ class WebServer:
         self._netns = netns
         self._certificate = certificate
         self._nginx = ExitStack()
+        self._hang = ExitStack()
+        self._silent_port = free_port()
         self.directory.mkdir()
         self.start(startup_s=0)
 
@@ -75,10 +78,13 @@ class WebServer:
             }}
             server {{
                 {" ".join(f"listen {host}:443 ssl;" for host in hosts)}
+                {" ".join(f"listen {host}:8080;" for host in hosts)}
                 ssl_protocols TLSv1.2 TLSv1.3;
                 ssl_certificate {self._certificate};
                 ssl_certificate_key {self._certificate};
                 if (-f {self.directory}/fails-$percentile) {{ return 502; }}
+                if (-f {self.directory}/hangs) {{ rewrite ^ /hang last; }}
+                location = /hang {{ proxy_pass http://{HOST}:{self._silent_port}; }}
                 {content}
             }}"""
         self._nginx.enter_context(running_nginx(self.directory, http_block, self._netns))
@@ -86,6 +92,7 @@ class WebServer:
     def stop(self) -> None:
         """Kill nginx and the application, as in a crash."""
         self._nginx.close()
+        self.end_hang()
         if self.application:
             self.application.stop()
 
@@ -99,6 +106,18 @@ class WebServer:
         time.sleep(PAGE_S)  # nginx still has to pass on the last response.
         self.stop()
         self.fail_requests(0)
+
+    def hang(self) -> None:
+        """Let nginx forward all requests to a port that accepts them, but never responds."""
+        with self._netns.inside():
+            self._hang.enter_context(socket.create_server((HOST, self._silent_port)))
+        flag = self.directory / "hangs"
+        flag.touch()
+        self._hang.callback(flag.unlink)
+
+    def end_hang(self) -> None:
+        """Respond again, as after a restart of the application. The waiting requests get 502."""
+        self._hang.close()
 
     def fail_requests(self, percent: int) -> None:
         """Respond to this share of the requests with 502, and keep the connections open."""
