@@ -56,6 +56,8 @@ class _UpstreamVotes(NamedTuple):
 
     The legacy report format cannot express this.
     """
+    presumed_indices: frozenset[int] = frozenset()
+    """The monitors that are only presumed down. The upstream must learn when they really fail."""
 
 
 def _reindex(values_by_index: Mapping[int, T], report_idxs: Sequence[int | None]) -> dict[int, T]:
@@ -165,6 +167,8 @@ class UpstreamSession:
         votes = self._votes_for_upstream(self.check_list, report)
         # A complete report without any vote still shows the upstream that this agent is running.
         last_post = self._posted_votes or _UpstreamVotes(bytes(len(votes.votes)), False)
+        if votes.presumed_indices != last_post.presumed_indices:
+            return True
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
     async def post_votes(self, report: Report | None) -> None:
@@ -221,15 +225,17 @@ class UpstreamSession:
     def _votes_for_upstream(self, check_list: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes = report.votes
         reasons = report.reasons
+        presumed = frozenset(report.presumed_indexes())
         if report.monitors is check_list.monitors:
             suspect_indices = [i for i in reasons if votes[i] == UP] if check_list.is_rich else ()
-            return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices))
+            return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices), presumed)
         index = self._report_indices(check_list, report)
         suspects = {j for j in reasons if votes[j] == UP} if check_list.is_rich else set()
         return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,
             frozenset(i for i, j in enumerate(index) if j in suspects) if suspects else frozenset(),
+            frozenset(i for i, j in enumerate(index) if j in presumed) if presumed else frozenset(),
         )
 
     def _report_indices(self, check_list: FetchedMonitorList, report: Report) -> list[int | None]:

@@ -34,6 +34,7 @@ _REASON_PHRASES: Mapping[ReasonKind, str] = {
     "service-error": "passes despite the error ",  # ordinary text to 0.4.0 and earlier
     "unresolved": "does not resolve: ",  # since 0.4.0
     "wrong-role": "the Redis server is a ",  # ordinary text to 0.4.0
+    "presumed": "presumed down",  # ordinary text to 0.9.0 and earlier
     "not-checked": "not checked: ",
     "unsupported": "the Go healthagent cannot run this check",  # ordinary text to 0.5.0 and earlier
     "other": "",  # The empty phrase must come last, because it matches any text.

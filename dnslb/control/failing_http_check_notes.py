@@ -9,6 +9,7 @@ from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.views.status import LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN
 
+_KINDS_WITHOUT_RESPONSE = ("refused", "timeout", "unresolved", "presumed")
 _HOSTS_SHOWN_MAX = 3
 _RATE_LIMIT_NOTE = (
     "HTTP {status} can also come from a rate limit, such as nginx's limit_req. If the server works "
@@ -35,7 +36,7 @@ def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[
         for report in reports:
             i = report.monitors.index_of.get(monitor)
             reason = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)
-            if reason is not None and reason.kind not in ("refused", "timeout", "unresolved"):
+            if reason is not None and reason.kind not in _KINDS_WITHOUT_RESPONSE:
                 yield monitor, reason
 
 

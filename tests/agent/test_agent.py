@@ -10,6 +10,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.agent import POST_INTERVAL_S_MIN
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN
+from dnslb.sources.receiver import codec
 from tests.agent.scripted import (
     IPV6_MONITOR,
     MONITOR_1,
@@ -42,6 +44,33 @@ async def test_announced_monitors_are_checked_and_results_posted(
             "DidChange": True,
         },
     ]
+
+
+@pytest.mark.parametrize("is_rich", [False, True])
+async def test_presumed_failure_is_posted_as_healthy_until_it_is_confirmed(
+    start_agent: StartAgent, autojump_clock: MockClock, is_rich: bool
+) -> None:
+    """An older receiver would withdraw even a name's last address."""
+    upstream = ScriptedUpstream("a", MONITOR_1, is_rich=is_rich)
+    agent_run = await start_agent(upstream)
+    for message in ("presumed down", "timed out"):
+        await agent_run.source.report_votes("D", {0: message})
+        await trio.sleep(1)
+    assert upstream.posted_votes == ["U", "D"]
+
+
+@pytest.mark.parametrize("votes", ["DU", "D-"])
+async def test_receiver_recognizes_a_presumed_failure_even_if_messages_are_dropped(
+    start_agent: StartAgent, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, votes: str
+) -> None:
+    upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2, is_rich=True)
+    monkeypatch.setattr(codec, "GO_HEALTHD_BODY_BYTES_MAX", 1)
+    agent_run = await start_agent(upstream)
+    await agent_run.source.report_votes(votes, {0: "presumed down"})
+    ((_, statuses),) = upstream.posts
+    monitors = codec.WireMonitors(agent_run.source.monitor_lists[-1])
+    match = monitors.match(json.dumps(statuses).encode(), is_rich=True, trust_position=True)
+    assert (match.votes[0], match.reasons) == (DOWN, {0: PRESUMED_DOWN})
 
 
 async def test_nothing_is_posted_until_first_result_or_keep_alive(

@@ -37,6 +37,7 @@ REASONS_BY_MESSAGE = {
     "the check's login is refused": Reason("login-refused"),
     'passes despite the error "ERR no"': Reason("service-error", '"ERR no"'),
     "does not resolve: a. has no address": Reason("unresolved", "a. has no address"),
+    "presumed down": Reason("presumed"),
     "the Redis server is a replica, not a primary": Reason("wrong-role", "replica, not a primary"),
     "not checked: no route": Reason("not-checked", "no route"),
     "the Go healthagent cannot run this check": Reason("unsupported"),

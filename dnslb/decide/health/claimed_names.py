@@ -84,6 +84,7 @@ def claimed_names(settings: Settings) -> list[LoadBalancer]:
 
 def failed_claimed_names(settings: Settings, votes: VoteTally) -> dict[str, LoadBalancer]:
     """Return the claimed names whose addresses in DNS are all down."""
+    votes = votes.without_presumptions or votes
     index_of = votes.details.monitors.index_of
     failed = {}
     for lb in claimed_names(settings):

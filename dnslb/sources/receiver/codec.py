@@ -31,7 +31,7 @@ from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.checks.service_protocols import Role, service_for_scheme
 from dnslb.model.cname import CnameCheck
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP
 
 MONITORS_MEDIA_TYPE = "application/vnd.dnslb.monitors+json"
 RECHECK_MEDIA_TYPE = "application/vnd.dnslb.doubts+json"
@@ -48,6 +48,8 @@ Agents of older releases ignore it as an unknown id.
 """
 RECHECK_HEADER = "x-agent-doubts"
 """The header on the monitor list by which a receiver announces support for `RECHECK_MEDIA_TYPE`."""
+_PRESUMED_MESSAGE = encode_reason(PRESUMED_DOWN)
+"""Marks a healthy status as presumed down. Older receivers take it for a first failed check."""
 REASONS_HEADER = "x-agent-reasons"
 """The header on the monitor list by which a receiver announces support for inconclusive results.
 
@@ -381,7 +383,17 @@ def _match_in_order(statuses: Sequence[AnyStatus], matched_by: MatchedBy) -> Mat
         msg_indexes = [i for i, status in enumerate(statuses) if status.message]
     else:
         msg_indexes = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in msg_indexes), True, matched_by)
+    reasons = _reasons((i, statuses[i]) for i in msg_indexes)
+    return MatchedVotes(_with_presumptions(votes, reasons), reasons, True, matched_by)
+
+
+def _with_presumptions(votes: bytes | bytearray, reasons: Mapping[int, Reason]) -> bytes:
+    """Return ``votes``, with a down vote for each healthy status that is presumed down."""
+    new_votes = bytearray(votes)
+    for index, reason in reasons.items():
+        if reason == PRESUMED_DOWN:
+            new_votes[index] = DOWN
+    return bytes(new_votes)
 
 
 def _tally_votes(
@@ -404,8 +416,10 @@ def _tally_votes(
         elif votes[i] != DOWN - status.healthy:
             votes[i] = UNKNOWN
             conflicts[i] = CONTRADICTION_REASON
-    reasons = _reasons(status_by_index.items())
-    return MatchedVotes(bytes(votes), {**reasons, **conflicts}, is_complete, matched_by, unmatched)
+    reasons = _reasons(status_by_index.items()) | conflicts
+    return MatchedVotes(
+        _with_presumptions(votes, reasons), reasons, is_complete, matched_by, unmatched
+    )
 
 
 def _is_blank(status: LegacyStatus | RichStatus) -> bool:
@@ -689,6 +703,9 @@ def _to_status(
         port = monitor.port
         is_healthy = votes[i] == UP
         message = messages.get(i, "")[:message_length_max]
+        if messages.get(i) == _PRESUMED_MESSAGE:
+            is_healthy = True
+            message = _PRESUMED_MESSAGE
         if is_healthy and not monitor_list.is_rich:
             message = "unknown" if monitor.protocol == "none" else "success"
     elif i is not None:

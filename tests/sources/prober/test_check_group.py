@@ -98,8 +98,8 @@ def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
 
 def test_pages_that_a_sweep_found_return_together() -> None:
     sim = HostingSim(name_count=100).run(15)
-    sim.fail(sim.pages)
-    sim.recheck(sim.pages[:3])
+    sim.fail(sim.pages + sim.other_pages)
+    sim.recheck(sim.pages[:7])
     assert sim.run(8).reported(sim.pages) == {UP, DOWN}
     sim.faults = {}
     assert sim.run(3.5).reported(sim.pages) == {UP}

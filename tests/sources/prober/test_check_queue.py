@@ -44,7 +44,7 @@ def test_failure_report_and_clear_overtake_other_rechecks() -> None:
 def test_sweep_overtakes_other_rechecks() -> None:
     sim = HostingSim("/app", name_count=45).run(15)
     sim.fail(sim.options)
-    sim.recheck([*sim.options[:3], *sim.pages])
+    sim.recheck([*sim.options[:7], *sim.pages])
     assert sim.run(4).request_count(sim.pages) <= 3
 
 

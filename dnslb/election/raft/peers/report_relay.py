@@ -20,7 +20,7 @@ from dnslb.election.raft.network.peer_messages import (
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
 from dnslb.model.sanitize_text import sanitize_message
-from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport, Observable
 
@@ -30,6 +30,12 @@ DISCONNECT_GRACE_S = 10.0
 """A member's own health checks stop counting once it has been disconnected for this long, since it
 may have failed together with the endpoints that it checked. A restart takes less time.
 """
+_PRESUMED_VOTE = 3
+"""The relayed form of a vote that is only presumed down. Its reason may not fit into the message.
+
+Members up to 0.9.0 read it as unknown, and so withdraw nothing on a presumption.
+"""
+_VOTE_BY_RELAYED_VOTE = {UP: UP, DOWN: DOWN, _PRESUMED_VOTE: DOWN}
 
 
 @dataclass(eq=False)
@@ -116,11 +122,16 @@ class ReportRelay:
             self.send(peer, MonitorIdsMessage(report.monitors.ids))
         now = self.clock.now()
         reported_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
-        reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
-        messages_by_index = {index: encode_reason(reason) for index, reason in reasons}
+        votes = bytearray(report.votes)
+        for index in report.presumed_indexes():
+            votes[index] = _PRESUMED_VOTE
+        reasons = ((i, reason) for i, reason in report.reasons.items() if reason != PRESUMED_DOWN)
+        messages_by_index = {
+            index: encode_reason(reason) for index, reason in islice(reasons, REPORT_MESSAGES_MAX)
+        }
         age_s = max(0.0, now.mono - report.produced_mono)
         message = RelayedReport(
-            report.agent, report.votes, age_s, reported_age_s, report.complete, messages_by_index
+            report.agent, bytes(votes), age_s, reported_age_s, report.complete, messages_by_index
         )
         self.send(peer, message)
 
@@ -168,21 +179,20 @@ class ReportRelay:
             )
             peer_monitors.local_monitors = own_monitors
         positions = peer_monitors.peer_positions
-        vote_value_count = len(VOTE_STATES)
-        votes = bytes(
-            UNKNOWN if pos is None or message.votes[pos] >= vote_value_count else message.votes[pos]
-            for pos in positions
-        )
+        votes = [UNKNOWN if pos is None else message.votes[pos] for pos in positions]
         own_index_by_pos = {pos: index for index, pos in enumerate(positions) if pos is not None}
+        reasons = {
+            own_index_by_pos[position]: decode_reason(line)
+            for position, text in message.messages.items()
+            if position in own_index_by_pos and (line := sanitize_message(text))
+        }
+        if _PRESUMED_VOTE in message.votes:
+            reasons |= {i: PRESUMED_DOWN for i, vote in enumerate(votes) if vote == _PRESUMED_VOTE}
         return Report(
             agent=message.agent,
             monitors=own_monitors,
-            votes=votes,
-            reasons={
-                own_index_by_pos[position]: decode_reason(line)
-                for position, text in message.messages.items()
-                if position in own_index_by_pos and (line := sanitize_message(text))
-            },
+            votes=bytes([_VOTE_BY_RELAYED_VOTE.get(vote, UNKNOWN) for vote in votes]),
+            reasons=reasons,
             arrived_mono=now.mono,
             arrived_wall=now.wall,
             complete=message.complete and None not in positions,

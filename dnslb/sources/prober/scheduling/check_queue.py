@@ -6,8 +6,8 @@ that is released holds one of `QUEUE_SLOTS` until its result is confirmed. Pages
 
 1. first checks that the startup gate waits for, which only the slots limit;
 2. urgent rechecks, for a failure that another agent has reported or for ``clear``;
-3. the pages of sweeps, and of the sample that shows a recovery;
-4. other rechecks;
+3. the samples that show a recovery or another server's outage, and then the pages of sweeps;
+4. retries of newly failed pages, and then other rechecks;
 5. pages that were voted up without a check;
 6. first checks of infrequent pages;
 7. the pages of 3 to 5 that have timed out, since each may hold a slot for a long time.
@@ -40,6 +40,9 @@ YIELDING_GAP_S = 0.5
 
 They do not stop, because they are what notices that an application has started.
 """
+NEW_FAILURE_RETRY_S = 1.0
+NEW_FAILURE_S = 10.0
+"""A failed page is retried every `NEW_FAILURE_RETRY_S` for this long, until an alert is sent."""
 _CONFIRMATION_S = 0.1
 """A page keeps its slot if its next check is due within this time."""
 _CATCH_UP_PAGES_PER_S = 2 * FIRST_PAGES_PER_S
@@ -73,11 +76,20 @@ class CheckQueue:
         self._frequent_first_checks = FirstChecks(postponement)
         self._infrequent_first_checks = FirstChecks(postponement)
         self._urgent: Lane = {}
+        # The retries that are not due yet, and those that are.
+        self._retry_at_by_page: dict[Probe, float] = {}
+        self._retries: Lane = {}
         self._rechecks: Lane = {}
         self._unverified: Lane = {}
         self._timed_out: Lane = {}
         self._sweep_lanes = sweep_lanes
-        self._routine_lanes = (*sweep_lanes, self._rechecks, self._unverified, self._timed_out)
+        self._routine_lanes = (
+            *sweep_lanes,
+            self._retries,
+            self._rechecks,
+            self._unverified,
+            self._timed_out,
+        )
         self._lanes = (self._urgent, *self._routine_lanes)
         self._rate_limit = RateLimiter(FIRST_PAGES_PER_S)
         self._released_at = -math.inf
@@ -100,17 +112,24 @@ class CheckQueue:
         else:
             self._rechecks[page] = None
 
+    def add_retry(self, page: Probe, now: float) -> None:
+        """Retry a page soon if it has only just failed, so that a brief outage sends no alert."""
+        if page.vote.has_passed and now - page.vote.changed_at < NEW_FAILURE_S:
+            self._retry_at_by_page[page] = now + NEW_FAILURE_RETRY_S
+
     def discard_recheck(self, page: Probe) -> None:
+        self._retry_at_by_page.pop(page, None)
         for lane in self._lanes:
             lane.pop(page, None)
 
     def clear_rechecks(self) -> None:
+        self._retry_at_by_page.clear()
         for lane in self._lanes:
             lane.clear()
 
     def waiting_pages(self) -> Collection[Probe]:
         pages = chain(self._frequent_first_checks, self._infrequent_first_checks, *self._lanes)
-        return dict.fromkeys(pages)
+        return dict.fromkeys(chain(pages, self._retry_at_by_page))
 
     def record_response_time(self, response_s: float | None) -> None:
         """Note how long a check took. One without a response (None) only displaces an old time."""
@@ -126,6 +145,7 @@ class CheckQueue:
         self.released_pages = [page for page in self.released_pages if _is_busy(page, now)]
         self.is_hanging = self._overdue_count(now, stalled_s) >= QUEUE_SLOTS
         self._rate_limit.rate = _CATCH_UP_PAGES_PER_S if self.is_hanging else FIRST_PAGES_PER_S
+        self._queue_due_retries(now)
         while page := self._take_next(now):
             self.discard_recheck(page)
             # Repeating a check that is in flight adds nothing to the number in flight.
@@ -138,7 +158,14 @@ class CheckQueue:
         due_at = now if any(self._lanes) else self._infrequent_first_checks.next_due_at
         due_at = max(due_at, self._rate_limit.allowed_at)
         due_at = min(due_at, self._frequent_first_checks.next_due_at)
+        due_at = min([due_at, *self._retry_at_by_page.values()])
         return due_at if due_at > now else now + _POLL_S
+
+    def _queue_due_retries(self, now: float) -> None:
+        for page in [page for page, due_at in self._retry_at_by_page.items() if due_at <= now]:
+            del self._retry_at_by_page[page]
+            lane = self._timed_out if page.has_timed_out else self._retries
+            lane[page] = None
 
     def _overdue_count(self, now: float, stalled_s: float) -> int:
         limit_s = max(HUNG_AFTER_S, self.slow_after_s)

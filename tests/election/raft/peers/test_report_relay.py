@@ -24,7 +24,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster
 from tests.fake_clock import FakeClock
@@ -93,6 +93,17 @@ async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
     assert received_report.age_s == pytest.approx(5.0)
     assert received_report.arrived_mono == pytest.approx(3.0)
     assert (received_report.via, received_report.sent_wall) == ("member a", None)
+
+
+async def test_presumptions_do_not_count_towards_the_limit_on_messages(
+    autojump_clock: Clock,
+) -> None:
+    count = REPORT_MESSAGES_MAX + 2
+    monitors = MonitorList(tuple(Monitor("tcp", "192.0.2.1", 1 + n) for n in range(count)))
+    reasons = {**dict.fromkeys(range(count), PRESUMED_DOWN), **decode_reasons({count - 1: "bad"})}
+    report = make_report("a", bytes([DOWN] * count), monitors=monitors, reasons=reasons)
+    (received_report,) = await relay_report(report, monitors)
+    assert (received_report.votes, received_report.reasons) == (report.votes, reasons)
 
 
 async def test_agent_timestamp_is_relayed_as_an_age(autojump_clock: Clock) -> None:

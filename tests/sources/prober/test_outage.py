@@ -1,0 +1,135 @@
+"""A sample of failed pages shows that a server's application has failed."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP
+from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
+from tests.sources.prober.schedule_sim import monitor_list
+
+
+def started() -> HostingSim:
+    sim = HostingSim(name_count=70, interval_s=80.0).run(11)
+    assert sim.reported(sim.pages + sim.other_pages) == {UP}
+    del sim.reports[:-1]
+    return sim
+
+
+def hung() -> HostingSim:
+    sim = started()
+    sim.faults = dict.fromkeys(sim.pages, None)
+    return sim.run(20)
+
+
+def presumed(sim: HostingSim) -> list[Monitor]:
+    reasons = sim.schedule.report.reasons.items()
+    return [sim.schedule.monitors.monitors[i] for i, reason in reasons if reason == PRESUMED_DOWN]
+
+
+def test_hung_application_fails_all_pages_with_few_requests() -> None:
+    sim = hung()
+    assert sim.reported(sim.pages) == {DOWN}
+    assert sim.request_count(sim.pages) <= 45
+    assert sim.ever_reported(sim.other_pages) == {UP}
+
+
+def test_every_presumed_page_gets_its_own_check() -> None:
+    sim = started()
+    sim.fail(sim.pages)
+    assert sim.run(9).reported(sim.pages) == {DOWN}
+    assert len(presumed(sim)) > 40
+    assert not presumed(sim.run(7))
+    assert sim.request_count(sim.other_pages) <= 8
+
+
+def test_static_sites_return_on_one_pass_and_stay_without_restoring_the_others() -> None:
+    sim = started()
+    pages = sim.pages_by_due_time()
+    static_pages = pages[30:45]
+    failed_pages = pages[:30] + pages[45:]
+    sim.fail(failed_pages)
+    assert sim.run(9).reported(pages) == {DOWN}
+    sim.reports.clear()
+    assert sim.run(6).reported(static_pages) == {UP}
+    assert sim.request_count(static_pages) == len(static_pages)
+    assert sim.ever_reported(failed_pages) == {DOWN}
+    del sim.reports[:-1]
+    assert sim.run(5).ever_reported(static_pages) == {UP}
+
+
+def test_database_outage_leaves_static_sites_up() -> None:
+    sim = started()
+    sim.fail(sim.pages[7:] + sim.other_pages[7:])
+    assert sim.run(20).reported(sim.faults) == {DOWN}
+    assert sim.ever_reported(sim.pages[:7] + sim.other_pages[:7]) == {UP}
+
+
+def test_page_that_is_down_on_the_other_server_is_not_presumed_down() -> None:
+    sim = started()
+    page = sim.pages_by_due_time()[-1]
+    sibling = sim.other_pages[sim.pages.index(page)]
+    sim.fail([sibling, *(other for other in sim.pages if other != page)])
+    sim.recheck([sibling])
+    assert presumed(sim.run(9))
+    assert sim.ever_reported([page]) == {UP}
+
+
+def test_passed_retry_restarts_the_sample() -> None:
+    sim = started()
+    pages = sim.pages_by_due_time()
+    sim.fail(pages[:10])
+    sim.run_until(sim.schedule.probes[pages[5]].due_at + 0.02)
+    del sim.faults[pages[5]]
+    assert sim.run(10).ever_reported(pages[10:]) == {UP}
+
+
+def test_presumed_page_needs_the_usual_number_of_failures() -> None:
+    sim = hung()
+    page = sim.pages_by_due_time()[30]
+    sim.faults[page] = (BAD_GATEWAY, 0.01)
+    sim.schedule.recheck_suspect(sim.schedule.probes[page], sim.now)
+    assert page in presumed(sim.run(0.03))
+    assert page not in presumed(sim.run(0.1))
+
+
+def test_presumed_pages_return_with_the_failed_ones_and_are_then_checked() -> None:
+    sim = started()
+    for _ in range(2):  # The second outage must be found like the first.
+        sim.fail(sim.pages)
+        assert sim.run(9).reported(sim.pages) == {DOWN}
+        sim.faults = {}
+        repaired_at = sim.now
+        assert sim.run(1.5).reported(sim.pages) == {UP}
+        sim.run(8)
+        assert all(sim.schedule.probes[page].vote.passed_at > repaired_at for page in sim.pages)
+
+
+def test_requests_that_time_out_after_the_recovery_start_no_new_outage() -> None:
+    sim = hung()
+    unchecked_pages = [page for page in sim.pages if not sim.request_count([page])]
+    sim.faults = {}
+    assert sim.run(8).reported(unchecked_pages) == {UP}
+    del sim.reports[:-1]
+    assert sim.run(10).ever_reported(unchecked_pages) == {UP}
+    assert sim.reported(sim.pages) == {UP}
+
+
+def test_presumptions_survive_a_new_monitor_list() -> None:
+    sim = hung()
+    pages = set(presumed(sim))
+    sim.schedule.set_monitors(monitor_list(*reversed(sim.schedule.probes)), sim.now)
+    assert set(presumed(sim)) == pages
+    assert sim.run(0.5).reported(sim.pages) == {DOWN}
+
+
+@pytest.mark.parametrize("outage_s", [3, 9])
+def test_pages_recover_right_after_a_short_database_restart(outage_s: int) -> None:
+    sim = started()
+    pages = sim.pages + sim.other_pages
+    sim.fail(pages)
+    assert sim.run(outage_s).reported(pages) == {UP, DOWN}
+    sim.faults = {}
+    assert sim.run(3).reported(pages) == {UP}
+    assert sim.run(5).request_count(sim.pages) <= 15, "the sweep has ended"
