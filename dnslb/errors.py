@@ -216,6 +216,13 @@ class ProviderTemporary(ProviderError):
         self.retry_after_s = retry_after_s
 
 
+class CallDeferred(ProviderTemporary):
+    """dnslb did not send a request, to stay within the provider's rate limit.
+
+    That is no fault of the provider or the zone, so the daemon queues the work again.
+    """
+
+
 class ServerUnresponsive(ProviderTemporary):
     """A DNS server is unreachable or does not respond.
 

@@ -15,7 +15,6 @@ import hmac
 import itertools
 import re
 import time
-from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -35,6 +34,7 @@ from tests.doubles.hosted.api import (
     Reply,
     RRsets,
 )
+from tests.doubles.hosted.route53_limit import CALLS_PER_S, CallBucket
 
 ACCESS_KEY_ID = "AKIDEXAMPLE"
 XMLNS = "https://route53.amazonaws.com/doc/2013-04-01/"
@@ -98,9 +98,9 @@ class MotoRoute53(FakeHostedApi):
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
     protects_alias_targets: bool = False
     """Whether the target of an alias cannot be deleted, which AWS does not document either."""
-    calls_per_s_max: int | None = None
+    call_bucket: CallBucket | None = None
+    """The rate limit; None for tests that would otherwise wait for it in real time."""
     _account_id: str = field(default_factory=lambda: str(next(_account_ids)))
-    _call_times: deque[float] = field(default_factory=deque)
     refusal = error(400, "InvalidInput", "no")
 
     @property
@@ -247,13 +247,8 @@ class MotoRoute53(FakeHostedApi):
             raise CallRejected(error(403, "SignatureDoesNotMatch", message))
 
     def _check_rate_limit(self) -> None:
-        if self.calls_per_s_max is None:
-            return
-        while self._call_times and self._call_times[0] <= time.monotonic() - 1.0:
-            self._call_times.popleft()
-        if len(self._call_times) >= self.calls_per_s_max:
+        if self.call_bucket is not None and not self.call_bucket.admit(time.monotonic()):
             raise CallRejected(error(400, "Throttling", "Rate exceeded"))
-        self._call_times.append(time.monotonic())
 
     def _check_batch(self, zone: Any, changes: Sequence[_Change]) -> None:
         """Reject the batch unless each change is valid after those before it."""
@@ -337,11 +332,14 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=0)
     parser.add_argument("--records", type=int, default=0, help="further record sets in the zone")
     parser.add_argument("--delay", type=float, default=0.0, help="seconds that each call takes")
-    parser.add_argument("--calls-per-s", type=int, default=5, help="0 switches throttling off")
+    parser.add_argument(
+        "--calls-per-s", type=int, default=CALLS_PER_S, help="0 switches throttling off"
+    )
     parser.add_argument("--deny", action="append", default=[], choices=_IAM_ACTIONS.values())
     parser.add_argument("--seconds", type=float, default=3600.0, help="when to stop")
     options = parser.parse_args()
-    api = MotoRoute53(denied_actions=set(options.deny), calls_per_s_max=options.calls_per_s or None)
+    call_bucket = CallBucket(options.calls_per_s) if options.calls_per_s else None
+    api = MotoRoute53(denied_actions=set(options.deny), call_bucket=call_bucket)
     zone_id = api.add_zone(ZONE)
     api.put_rrset(f"www.{ZONE}", "A", 60, ["127.0.0.1", "127.0.0.2"])
     for index in range(options.records):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from collections import deque
 from collections.abc import Iterable, Mapping
 from urllib.parse import parse_qsl, unquote, urlsplit
 from xml.etree import ElementTree
@@ -13,6 +12,7 @@ from xml.sax.saxutils import escape
 from tests.doubles.hosted import cloudflare, route53
 from tests.doubles.hosted.api import ZONE, Call, CallRejected, Reply
 from tests.doubles.hosted.cloudflare_server import RateLimitedCloudflare
+from tests.doubles.hosted.route53_limit import CallBucket
 from tests.generated.ground_truth import GroundTruth, ProviderFaults
 from tests.generated.name_servers import MANAGED_TYPES, RRsets, Zone
 from tests.generated.network import InMemorySocket
@@ -119,7 +119,7 @@ class Cloudflare(HostedService):
 
 
 class Route53Service(HostedService):
-    """Route 53 with several zones, paging, atomic batches and five requests per second.
+    """Route 53 with several zones, paging, atomic batches and the documented rate limit.
 
     moto, which the provider's own tests use, is too slow for thousands of runs.
     """
@@ -132,16 +132,15 @@ class Route53Service(HostedService):
     def __init__(self, truth: GroundTruth, provider: Provider, zones: Iterable[Zone]) -> None:
         super().__init__(truth, provider)
         self.zones_by_id = {f"Z{index}": zone for index, zone in enumerate(zones)}
-        self._call_times: deque[float] = deque(maxlen=5)
+        self._call_bucket = CallBucket()
 
     def zone_of(self, call: Call) -> str:
         zone = self.zones_by_id.get([*call.path.split("/"), ""][3])
         return zone.name if zone else "-"
 
     def handle(self, call: Call) -> Reply:
-        if len(self._call_times) == 5 and self.truth.now() - self._call_times[0] < 1:
+        if not self._call_bucket.admit(self.truth.now()):
             return route53.error(400, "Throttling", "Rate exceeded")
-        self._call_times.append(self.truth.now())
         match call.method, call.path.strip("/").split("/")[2:]:
             case "GET", []:
                 zones_xml = "".join(map(self._zone_xml, self.zones_by_id))

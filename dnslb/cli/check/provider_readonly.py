@@ -9,17 +9,20 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
+import trio
+
 from dnslb.advice.long_ttl import long_ttl
-from dnslb.advice.many_zones import notify_rate_advice
+from dnslb.advice.many_zones import notify_rate_advice, rate_limit_warning
 from dnslb.advice.proxied_names import find_proxy_blockers
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
+from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.status.alerts.readiness import names_by_blocker
 from dnslb.decide.status.explanations import missing_zone_next_step
-from dnslb.errors import ProviderError
+from dnslb.errors import CallDeferred, ProviderError
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Caveat
 from dnslb.model.dns.records import Capabilities, RRsetKey, ZoneReading
@@ -27,6 +30,7 @@ from dnslb.model.dns.writable_rrsets import failover_rrsets
 from dnslb.model.names import plain_name
 from dnslb.ports import Fence
 from dnslb.providers import features
+from dnslb.providers.common.call_order import BUDGET_POLL_S, JobRank
 
 Level = Literal["ok", "info", "warning", "error"]
 CLOCK_SKEW_S_MAX = 2.0
@@ -113,6 +117,7 @@ class ReadOnlyProviderCheck:
         self._provider = bundle.provider
         self._folder = _ZoneFolder(report)
         self._report_finding = self._folder.report
+        self._has_waited = False
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
         self._rrsets = {lb.name: failover_rrsets(lb) for lb in config.loadbalancers}
 
@@ -126,7 +131,12 @@ class ReadOnlyProviderCheck:
         # Without a zone the provider may be unreachable, so an "ok" for it would mislead.
         if zones and not has_canary:
             self._report_fencing(self._provider.capabilities)
+        section = self._config.section
+        is_bulk = isinstance(section, AutodnsConfig) and section.bulk
+        if warning := rate_limit_warning(self._config.provider, len(zones), is_bulk=is_bulk):
+            self._report("warning", self._config.provider_text, warning)
         for zone, names in sorted(zones.items()):
+            await self._wait_for_budget(zone, len(zones))
             with self._folder.zone() if folds_zones else nullcontext():
                 await self._check_zone(zone, names, has_canary=has_canary)
         self._folder.report_folded(self._config.provider_text)
@@ -137,6 +147,36 @@ class ReadOnlyProviderCheck:
             self._report_clock_skew(provider.clock_skew_s)
         if zones and isinstance(provider, features.ExpiringToken):
             await self._report_token_expiry(provider, min(zones))
+
+    async def _wait_for_budget(self, zone: str, zone_count: int) -> None:
+        """Wait until checking a zone leaves a running daemon the calls for a failover."""
+        budget = self._provider_bundle.budget
+        while budget is not None and not budget.has_room(JobRank.READ, 0, zone_count):
+            await self._pause_for_rate_limit()
+            if budget.admits_job(JobRank.READ, 0, zone_count):
+                try:  # Only a call shows whether the limit has recovered.
+                    await self._provider.read(zone, frozenset())
+                except CallDeferred:
+                    continue
+                except ProviderError:
+                    return  # The zone's check repeats the read, and reports the error.
+
+    async def _find_zone(self, name: str) -> str | None:
+        while True:
+            try:
+                return await self._provider.find_zone(name)
+            except CallDeferred:
+                await self._pause_for_rate_limit()
+
+    async def _pause_for_rate_limit(self) -> None:
+        if not self._has_waited:
+            self._has_waited = True
+            message = (
+                "waiting for the API rate limit, to leave enough calls for a failover; this can "
+                "take several minutes"
+            )
+            self._report("info", self._config.provider_text, message)
+        await trio.sleep(BUDGET_POLL_S)
 
     async def _report_token_expiry(self, provider: features.ExpiringToken, zone: str) -> None:
         subject = self._config.provider_text
@@ -161,7 +201,7 @@ class ReadOnlyProviderCheck:
         by_problem: dict[str, list[str]] = {}
         for name in names or [_PLACEHOLDER_NAME]:
             try:
-                zone = await self._provider.find_zone(name)
+                zone = await self._find_zone(name)
             except ProviderError as error:
                 by_problem.setdefault(str(error), []).append(name)
                 continue

@@ -19,7 +19,7 @@ from dnslb.config.host_requirements import host_requirements
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.provider_access import ProviderAccessTest
-from dnslb.errors import ProviderError
+from dnslb.errors import CallDeferred, ProviderError
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.system.systemd_credentials import RESTART_COMMAND
 
@@ -114,6 +114,8 @@ class LeaderReadinessMonitor:
                 continue
             try:
                 await access_test.run_round(bundle, names, names.difference(settings.by_name))
+            except CallDeferred:
+                continue  # The leader needs the remaining calls; a later round repeats the test.
             except ProviderError as error:
                 if not self._is_provider_failure_reported():
                     errors = [*self._errors.get(provider, ()), str(error)]

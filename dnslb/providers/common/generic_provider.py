@@ -16,6 +16,7 @@ from typing import Generic, NamedTuple, Protocol, Self, TypeVar, runtime_checkab
 import trio
 
 from dnslb.errors import (
+    CallDeferred,
     InvalidValue,
     MarkerChanged,
     OutcomeUnknown,
@@ -189,6 +190,8 @@ class AsyncCache(Generic[T_co]):
             reset_token = CURRENT_TURN.set(turn if turn.is_failover else NO_TURN)
             try:
                 value = await (load or self._load)()
+            except CallDeferred:
+                raise  # This is not shared, because a waiting failover has a larger budget.
             except ProviderError as error:
                 self._last_error = str(error)
                 raise

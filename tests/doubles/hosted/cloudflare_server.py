@@ -43,8 +43,23 @@ class RateLimitedCloudflare(Cloudflare):
         else:
             self.call_times.append(now)
             reply = super().reply_to(call)
+        reply = reply._replace(headers={**reply.headers, **self._limit_headers(now)})
         self.log(f"{reply.status} {call.method} {call.path} {call.body.decode() or call.query}")
         return reply
+
+    def _limit_headers(self, now: float) -> dict[str, str]:
+        """Report the calls that are left. That the window slides is an assumption."""
+        if now < self.blocked_until:
+            calls_left, reset_time = 0, self.blocked_until
+        else:
+            while now - self.call_times[0] >= RATE_LIMIT_WINDOW_S:
+                self.call_times.popleft()
+            calls_left = CALLS_MAX - len(self.call_times)
+            reset_time = self.call_times[0] + RATE_LIMIT_WINDOW_S
+        return {
+            "Ratelimit": f'"default";r={calls_left};t={math.ceil(reset_time - now)}',
+            "Ratelimit-Policy": f'"default";q={CALLS_MAX};w={RATE_LIMIT_WINDOW_S:g}',
+        }
 
 
 def main() -> None:
