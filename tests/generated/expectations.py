@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from tests.generated.blind_spots import Cause, Periods
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.ipv4_rules import ipv4_replaced_from
+from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, may_wait_until
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
@@ -446,6 +447,7 @@ class ExpectationModel:
                 )
         bounds.forbidden_from[FALLBACK_ADDRESS] = bounds.alternative_from(FALLBACK_ADDRESS)
         _allow_kept_ipv4(balancer, bounds)
+        _allow_kept_ipv6(balancer, bounds)
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
 
@@ -471,6 +473,19 @@ def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
             kept_until = ipv4_replaced_from(balancer, bounds.required_from, priority)
             if entry.override_kind in ("drain", "force-down"):
                 kept_until = min(kept_until, entry.override_changed_at + 1)
+            bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)
+
+
+def _allow_kept_ipv6(balancer: Balancer, bounds: PublicationBounds) -> None:
+    """Let the last IPv6 addresses stay for a while after they have failed."""
+    wait_s = max(0, LAST_IPV6_WAIT_S - balancer.name.down_after)
+    for entry in balancer.listed_entries:
+        down_from = bounds.down_from.get(entry.value, NEVER)
+        if not entry.is_ipv4 and down_from < NEVER:
+            kept_until = min(
+                balancer.blind_spots.all.after_total(down_from, wait_s),
+                may_wait_until(balancer, entry, bounds.required_from),
+            )
             bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)
 
 

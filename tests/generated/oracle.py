@@ -3,7 +3,8 @@
 `expectations.py` says what each name must publish, `write_times.py` by when, and `obstacles.py`
 what excuses a delay. An alert is no excuse. The rules, by the name that a `Violation` has:
 
-- ``withdrawn``, ``published``, ``empty``, ``ipv4``, ``foreign``: no write makes DNS worse.
+- ``withdrawn``, ``published``, ``empty``, ``ipv4``, ``ipv6``, ``foreign``: no write makes DNS
+  worse.
 - ``stuck``, ``missing``, ``ttl``: DNS converges unless the name has an obstacle.
 """
 
@@ -16,6 +17,7 @@ from tests.generated.blind_spots import Periods
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.ipv4_rules import may_delete_a_record
+from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, may_wait_until, must_keep_aaaa_record
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
 from tests.generated.write_times import (
@@ -285,6 +287,18 @@ class Oracle:
             raise Violation("empty", change_text)
         if "A" in _added_types(after, before) and not self._may_lose_ipv4(copy, before, bounds):
             raise Violation("ipv4", f"{change_text}, so health checks alone deleted its A record")
+        if "AAAA" in _added_types(after, before) and self._must_keep_ipv6(copy, before, bounds):
+            raise Violation("ipv6", f"{change_text}, so a new failure deleted its AAAA record")
+
+    def _must_keep_ipv6(
+        self, copy: ProviderCopy, old_values: set[str], bounds: PublicationBounds
+    ) -> bool:
+        truth = self.ground_truth
+        if copy.name.fqdn in truth.outdated_names or not copy.balancer.is_declared:
+            return False
+        since = truth.now() - STALE_WRITE_S - self.extra_tolerance_s
+        serving_values = {value for value, at in bounds.required_from.items() if at < since}
+        return must_keep_aaaa_record(truth, copy.balancer, old_values, serving_values)
 
     def _may_lose_ipv4(
         self, copy: ProviderCopy, old_values: set[str], bounds: PublicationBounds
@@ -554,12 +568,25 @@ class Oracle:
             obstacles.record_obstacle(Obstacle.NEVER_PASSED, copy)
         is_starting = truth.now() < self.writable_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
         takeover_s, write_s = self.write_times_for(copy, is_urgent=True)
+        write_s += self._ipv6_wait_s(copy, bounds, published_values)
         is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
             obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
         is_slow_to_read = self.write_times_for(copy, is_urgent=False)[0] > FAILOVER_DEADLINE_S
         if is_slow_to_read and self._may_have_unread_failure(copy):
             obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
+
+    def _ipv6_wait_s(
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
+    ) -> float:
+        """Return how much of the guarantee's deadline the last IPv6 addresses may spend waiting."""
+        may_wait = any(
+            may_wait_until(copy.balancer, entry, bounds.required_from) > self.ground_truth.now()
+            for entry in copy.balancer.listed_entries
+            if not entry.is_ipv4 and entry.value in published_values
+            if bounds.down_from.get(entry.value, NEVER) < NEVER
+        )
+        return max(0, LAST_IPV6_WAIT_S - copy.name.down_after) if may_wait else 0
 
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds

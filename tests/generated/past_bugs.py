@@ -1043,6 +1043,16 @@ REGRESSION_SCENARIOS = {
     "a failed check deletes the A record": Scenario(
         1, www_names(1, 2), (START_STEP, fail(1, 100)), ipv6=(2,)
     ),
+    "a short outage deletes the AAAA record": Scenario(
+        1,
+        www_names(1, 2),
+        (
+            Step("start", wait=30),
+            *(fail(2, 5), fail(1, 5), Step("recover", 1, wait=0), Step("recover", 2, wait=30)),
+            fail(2, 30),
+        ),
+        ipv6=(2,),
+    ),
     "a lost IPv4 route pages nobody": Scenario(
         1, www_names(1, 2), (START_STEP, Step("fail", 1, how="unroutable", wait=100)), ipv6=(2,)
     ),

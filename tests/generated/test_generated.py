@@ -34,6 +34,7 @@ ORACLE_MODULES = (
     "promise_oracle",
     "recurrence_oracle",
     "capacity_oracle",
+    "ipv6_rules",
     "page_oracle",
     "pages",
     "grouping",

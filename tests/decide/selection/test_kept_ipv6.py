@@ -1,0 +1,90 @@
+"""A name's last IPv6 addresses wait, because resolvers would cache the record's absence."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.dns.records import Failure
+from tests.decide.controller_sim import ControllerSim
+from tests.decide.dual_stack import (
+    NAME,
+    PRIMARY,
+    PRIMARY_V4,
+    PRIMARY_V6,
+    STANDBY,
+    STANDBY_V4,
+    STANDBY_V6,
+    critical_kinds,
+    healthy_sim,
+    published,
+    settings_of,
+)
+
+
+def with_failed_ipv6(*priorities, **policy) -> ControllerSim:
+    sim = healthy_sim(settings_of(*priorities, **policy))
+    sim.vote_all({PRIMARY_V6: "down"})
+    return sim
+
+
+@pytest.mark.parametrize(("down_after_s", "wait_s"), [(0, 15), (10, 15), (20, 20)])
+def test_last_ipv6_address_leaves_15_s_after_its_failure(down_after_s, wait_s):
+    sim = with_failed_ipv6(PRIMARY, STANDBY, down_after_s=down_after_s)
+    sim.wait(wait_s - 0.5)
+    assert (published(sim), critical_kinds(sim)) == (PRIMARY, set())
+    sim.wait(1)
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_waiting_address_is_shown_as_down_with_the_reason_why_it_stays():
+    view = with_failed_ipv6(PRIMARY).status.loadbalancers[NAME]
+    assert (view.state, view.living) == ("degraded", 1)
+    assert f"{PRIMARY_V6} stays in DNS for up to 15 s" in view.sentence
+
+
+def test_shared_outage_never_deletes_the_aaaa_record():
+    sim = with_failed_ipv6(PRIMARY + STANDBY)
+    assert sim.dns(NAME, "AAAA") == (STANDBY_V6,)
+    failures = [{address: "down"} for address in (STANDBY_V6, PRIMARY_V4, STANDBY_V4)]
+    for votes in [*failures, {PRIMARY_V4: "up"}, "up"]:
+        sim.vote_all(votes)
+        sim.wait(5)
+    assert all(change.after for plan in sim.applied_plans for change in plan.changes)
+
+
+@pytest.mark.parametrize("command", ["drain", "force-down"])
+def test_override_does_not_wait(command):
+    sim = with_failed_ipv6(PRIMARY)
+    assert sim.command(command, PRIMARY_V6).ok
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_drained_ipv6_address_is_no_reason_not_to_wait():
+    sim = healthy_sim(settings_of(PRIMARY + STANDBY))
+    assert sim.command("drain", STANDBY_V6).ok
+    sim.vote_all({PRIMARY_V6: "down"})
+    assert sim.dns(NAME, "AAAA") == (PRIMARY_V6,)
+
+
+@pytest.mark.parametrize("standby", [STANDBY, (STANDBY_V4,)])
+def test_move_to_a_standby_does_not_wait(standby):
+    sim = with_failed_ipv6(PRIMARY, standby)
+    sim.vote_all({PRIMARY_V4: "down"})
+    assert published(sim) == standby
+
+
+def test_restart_does_not_begin_the_wait_again():
+    sim = with_failed_ipv6(PRIMARY)
+    sim.wait(10)
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.vote_all({PRIMARY_V4: "up", PRIMARY_V6: "down"})
+    assert published(sim) == PRIMARY
+    sim.wait(7)
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_wait_does_not_extend_the_deadline_of_the_guarantee():
+    sim = with_failed_ipv6(PRIMARY)
+    sim.refuse_writes(Failure("temporary", "HTTP 500"))
+    sim.wait(31)
+    assert "failover-blocked" in sim.alert_kinds()

@@ -1,0 +1,41 @@
+"""The oracles' rules for the AAAA record of a dual-stack name (`keep_ipv6` in rule 4.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
+
+LAST_IPV6_WAIT_S = 15
+"""Row: "the last IPv6 addresses wait"."""
+
+
+def may_wait_until(
+    balancer: Balancer, entry: ServerEntry, required_from: Mapping[str, float]
+) -> float:
+    """Return from when a failed address is certainly not one of the last IPv6 ones, which wait."""
+    entries = balancer.listed_entries
+    has_ipv4_peer = any(e.is_ipv4 and e.priority == entry.priority for e in entries)
+    if entry.is_ipv4 or not entry.is_listed or not has_ipv4_peer:
+        return LONG_AGO
+    if entry.override_kind:
+        return entry.override_changed_at + 1
+    replacements = (e for e in entries if not e.is_ipv4 or e.priority != entry.priority)
+    return min(required_from.get(e.value, NEVER) for e in replacements)
+
+
+def must_keep_aaaa_record(
+    truth: GroundTruth, balancer: Balancer, old_values: set[str], serving_values: set[str]
+) -> bool:
+    """Return whether an IPv6 address has just failed for the first time, beside a serving IPv4."""
+    entries = balancer.listed_entries
+    priorities = {e.priority for e in entries if e.is_ipv4 and e.value in serving_values}
+    return any(
+        truth.servers[entry.server].failure_count == 1
+        and truth.majority_result(balancer.name.check, entry.server) is False
+        and truth.now() < truth.servers[entry.server].changed_at + LAST_IPV6_WAIT_S
+        for entry in entries
+        if not entry.is_ipv4 and entry.value in old_values and entry.priority in priorities
+        if max(entry.override_changed_at, entry.cordon_changed_at, entry.listing_changed_at)
+        == LONG_AGO
+    )
