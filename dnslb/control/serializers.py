@@ -651,7 +651,7 @@ def endpoint_chunks(
     """
     lb_names = None if lb is None else status.matching_names(lb, status.loadbalancers)
     vote_lookup = VoteLookup(status, now, built_in_agent)
-    selector = None if selector is None else normalize_selector(selector)
+    selector = None if selector is None else status.current_selector(normalize_selector(selector))
     chunk_size = endpoints_per_chunk(status)
     separator = b"["
     json_items: list[bytes] = []

@@ -74,6 +74,13 @@ class EndedDrain:
     ended_wall: float = 0.0
 
 
+@dataclass(frozen=True, slots=True)
+class AddressOwner:
+    """The server that last had an address (`dnslb.daemon.commands.address_owners`)."""
+
+    server: str = ""
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -107,6 +114,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The steered names that have been in service, and the TTLs that their drains wait for."""
     ended_drains: Mapping[str, EndedDrain] = {}
     """In an instance's own store, the addresses still out after a drain, by `failure_key`."""
+    address_owners: Mapping[str, AddressOwner] = {}
+    """The addresses in ``[servers]``, and those that left it and may still be served or cached."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

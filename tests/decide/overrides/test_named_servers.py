@@ -102,3 +102,53 @@ def test_drain_covers_a_discovered_address(drained):
     reload(drained, BOTH, replace(BOTH, name=API, endpoints=(), sources=(source,)))
     drained.feed(EndpointsDiscovered({source.place: tuple(map(Target, WEB1 + WEB2))}))
     assert published(settle(drained), API) == {*WEB2}
+
+
+RENAMED = named(WWW, app1=WEB1, web2=WEB2)
+
+
+@pytest.mark.parametrize(("apply", "cleared_name"), [(reload, "web1"), (restart, "app1")])
+def test_renamed_server_keeps_its_drain_under_both_names(drained, apply, cleared_name):
+    sim = apply(drained, RENAMED)
+    assert sim.status.current_selector("web1.") == "app1."
+    sim = apply(sim, *(named(name, app1=NEW, web2=WEB2) for name in (WWW, API)))
+    assert published(sim) == published(sim, API) == {*WEB2}
+    assert sim.command("clear", cleared_name).ok
+    assert not sim.state.operator.overrides
+
+
+def test_drain_is_renewed_and_cleared_under_the_former_name(drained):
+    assert reload(drained, RENAMED).command("drain", "web1").addresses == WEB1
+    assert drained.command("clear", "web1").ok
+    assert not drained.state.operator.overrides
+
+
+def test_drain_in_one_name_follows_a_rename():
+    sim = start(BOTH)
+    assert sim.command("drain", "web1", lb=WWW).ok
+    reload(sim, RENAMED)
+    assert published(reload(sim, named(WWW, app1=NEW, web2=WEB2))) == {*WEB2}
+
+
+def test_new_machine_with_the_former_name_is_independent(drained):
+    reload(drained, RENAMED)
+    reload(drained, named(WWW, app1=WEB1, web2=WEB2, web1=NEW))
+    assert drained.command("clear", "web1").ok
+    assert published(settle(drained)) == {*WEB2, *NEW}
+
+
+def test_server_that_takes_over_drained_addresses_keeps_its_own_in_dns(drained):
+    assert published(reload(drained, named(WWW, web2=WEB1 + WEB2, web3=NEW))) == {*WEB2, *NEW}
+
+
+@pytest.mark.parametrize("web1", [(), NEW], ids=["retired", "renumbered"])
+def test_clear_keeps_the_drain_of_the_server_that_reuses_the_addresses(drained, web1):
+    reload(drained, named(WWW, web1=web1, web2=WEB2))
+    reload(drained, named(WWW, web1=web1, web2=WEB2, web3=WEB1))
+    assert drained.command("drain", "web3", reason="provisioning", keep_others=True).ok
+    reply = drained.command("clear", "web1")
+    assert "stays drained" in reply.sentence
+    assert reply.addresses == web1
+    assert published(settle(drained)) == {*WEB2, *web1}
+    assert drained.command("clear", "web3", reason="provisioning", keep_others=True).ok
+    assert not drained.state.operator.overrides
