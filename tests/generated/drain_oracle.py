@@ -29,7 +29,7 @@ from tests.generated.oracle import (
     format_values,
 )
 from tests.generated.overrides import Override
-from tests.generated.scenario import Provider
+from tests.generated.scenario import Provider, host_name
 
 DRAIN_WAIT_TIMEOUT_S = 150
 SHORT_TTL_S = 60
@@ -89,6 +89,14 @@ class DrainOracle:
     def _count_alternatives(self, balancer: Balancer, override: Override, cutoff_at: float) -> int:
         other_entries = self._other_entries(balancer, override)
         return sum(self._usable_from(balancer, entry) < cutoff_at for entry in other_entries)
+
+    def _may_need_ipv4(self, balancer: Balancer, override: Override) -> bool:
+        """Return whether a drain takes IPv4 addresses, and leaves only some that may not work."""
+        others = self._other_entries(balancer, override)
+        if all(entry in others for entry in balancer.entries_by_server.values() if entry.is_ipv4):
+            return False
+        usable_times = [self._usable_from(balancer, entry) for entry in others if entry.is_ipv4]
+        return min(usable_times, default=LONG_AGO) >= self._truth.now()
 
     def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff_at: float) -> bool:
         """Return whether all other addresses have certainly been down or removed ``cutoff_at``."""
@@ -160,6 +168,7 @@ class DrainOracle:
         return override.kind == "drain" and any(
             self._count_alternatives(balancer, override, self._truth.now())
             < max(balancer.name.min_published, 1)
+            or self._may_need_ipv4(balancer, override)
             for balancer in self._truth.balancers_by_name.values()
             if any(
                 override.covers(balancer, entry) for entry in balancer.entries_by_server.values()
@@ -255,7 +264,19 @@ class DrainOracle:
                 or self._longest_ttl_by_copy.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) not in override.parts
                 or self._count_alternatives(balancer, override, now) < copy.name.min_published
+                or self._may_need_ipv4(balancer, override)
+                or self._is_cname_target(wait, entry)
             )
+
+    def _is_cname_target(self, wait: DrainWait, entry: ServerEntry) -> bool:
+        """Return whether clients may have followed a CNAME to a drained address during a wait."""
+        host = host_name(entry.server)
+        if wait.override.lb or entry.value == host:
+            return False
+        return any(
+            self._cached_until.get((copy, host), LONG_AGO) >= wait.started_at
+            for copy in self._truth.all_copies
+        )
 
     def end_wait(self, wait: DrainWait, status: int | None, reply: object) -> None:
         """Judge the result of a wait; ``status`` is None if its connection was lost."""

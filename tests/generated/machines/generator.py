@@ -9,6 +9,8 @@ from tests.generated.scenario import Step
 
 ELECTIONS = ("singleton", "lease", "singleton", "raft", "singleton")
 """Seeds take these in turn. A cluster costs several times as much CPU time."""
+MANY_WEBSITES = 50
+"""Enough to leave some names outside the sample of ``clear``."""
 
 
 def generate_fleet(seed: int) -> Fleet:
@@ -61,7 +63,8 @@ class _FleetGenerator:
             is_dual_stack=self._chance(0.5),
             has_standby=self._machine_count > 2 and self._chance(0.4),
             is_named=self._is_named,
-            detects_checks=self._chance(0.3),
+            # Only auto-detected checks are paced, and return together.
+            detects_checks=self._chance(0.3) or self._website_count == MANY_WEBSITES,
         )
 
     def _deploy(self, how: str = "", label: str = "") -> Step:
@@ -78,8 +81,7 @@ class _FleetGenerator:
         label = self._pick(self._any_website(), *sorted(self._extras & {"cache", "mx"}))
         attempt = self._deploy(self._pick("breaks", "breaks", "breaks", "crashes"), label)
         if self._election == "singleton" and self._chance(0.4):
-            # `clear` samples 20 names, so only a larger number leaves some outside the sample.
-            self._website_count = 50
+            self._website_count = MANY_WEBSITES
             return [self._deploy("breaks", self._any_website())]
         return [attempt] * self._pick(1, 2) + [self._deploy("fixes", label)]
 

@@ -32,14 +32,14 @@ REGRESSION_FLEETS = {
         1, (_DRAIN, Step("replace", 1, period=1), Step("drain", 1, "setup"), Step("clear_retired"))
     ),
     "a deploy continues after it has broken a site": Fleet(
-        1, (Step("deploy", target="s38", how="breaks", period=8),), websites=50
+        1, (Step("deploy", target="s38", how="breaks", period=8),), websites=50, detects_checks=True
     ),
     "a deploy stops at a database replica": Fleet(1, (_DEPLOY,), extras=("db",)),
     "a site that is broken everywhere stops every deploy": Fleet(
         1, (Step("break_service", target="s1"), _DEPLOY)
     ),
     "a broken site keeps its last server from being drained": Fleet(
-        1, (Step("break_service", 2, "s1", wait=60), Step("break_service", 1, "s1"), _DRAIN)
+        1, (Step("break_service", 2, "s1", wait=620), Step("break_service", 1, "s1"), _DRAIN)
     ),
     "the addresses of a server share the timeout of clear": Fleet(
         1, (_DEPLOY,), lag_s=35, is_dual_stack=True, is_named=False

@@ -96,8 +96,14 @@ class Operator:
                 self._oracle.on_safe_to_stop(machine, "the status")
 
     async def _settle(self) -> None:
-        """Wait until dnslb has had time to check every name, and to publish the result."""
-        await trio.sleep(DETECTION_S + self._fleet.websites / 2 + self._fleet.lag_s)
+        """Wait until dnslb has had time to notice a change, and to publish the result."""
+        await trio.sleep(DETECTION_S + self._fleet.lag_s)
+
+    async def _await_page_checks(self) -> None:
+        """Also wait for auto-detected checks, whose interval is up to 2 s for each name."""
+        if self._fleet.detects_checks:
+            await trio.sleep(2 * len(self._world.services))
+        await self._settle()
 
     async def _await_all_machines(self) -> None:
         deadline = trio.current_time() + RECOVERY_TIMEOUT_S
@@ -227,7 +233,7 @@ class Operator:
         for machine in self._world.machines:
             if step.server in (0, machine.number):
                 machine.broken_labels.add(step.target)
-        await self._settle()
+        await self._await_page_checks()
 
     async def lose_ipv4(self, step: Step) -> None:
         self._machine(step).has_ipv4 = False
@@ -240,7 +246,7 @@ class Operator:
             for machine in machines:
                 machine.is_running = machine.has_ipv4 = True
                 machine.broken_labels.clear()
-            await self._settle()
+            await self._await_page_checks()
         await self.clear_retired(step)
         for machine in machines:
             for job in list(machine.drained_name_by_job):
