@@ -58,16 +58,18 @@ def split_seed_range(seeds: Sequence[int]) -> list[str]:
     return [",".join(map(str, chunk)) for chunk in chunks]
 
 
-def selected_seeds() -> list[object]:
+def selected_seeds(
+    default: Sequence[int], slow: Sequence[int], long: Sequence[int]
+) -> list[object]:
     if seed_range := os.environ.get("DNSLB_SEEDS"):
         first_seed, _, last_seed = seed_range.partition("-")
         return split_seed_range(range(int(first_seed), int(last_seed or first_seed) + 1))
     marked_params = (
         pytest.param(chunk, marks=mark)
-        for seeds, mark in ((SLOW_SEEDS, pytest.mark.slow), (LONG_SEEDS, pytest.mark.long))
+        for seeds, mark in ((slow, pytest.mark.slow), (long, pytest.mark.long))
         for chunk in split_seed_range(seeds)
     )
-    return [*split_seed_range(DEFAULT_SEEDS), *marked_params]
+    return [*split_seed_range(default), *marked_params]
 
 
 def assert_scenarios_pass(*arguments: str, module: str = "tests.generated") -> None:
@@ -80,7 +82,7 @@ def assert_scenarios_pass(*arguments: str, module: str = "tests.generated") -> N
 
 
 @pytest.mark.timeout(1200)  # Shortening a failed scenario takes many runs.
-@pytest.mark.parametrize("seed_range", selected_seeds())
+@pytest.mark.parametrize("seed_range", selected_seeds(DEFAULT_SEEDS, SLOW_SEEDS, LONG_SEEDS))
 def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
     assert_scenarios_pass(seed_range, "--shrink=1")
 
@@ -98,6 +100,20 @@ def test_dual_stack_machine_is_drained_by_name():
 @pytest.mark.timeout(1450)
 def test_past_bugs_stay_fixed():
     assert_scenarios_pass("past-bugs", "--shrink=0")
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize(
+    "seed_range", selected_seeds(default=(4,), slow=(1, 24, 28), long=range(29, 79))
+)
+def test_machine_is_stopped_only_when_safe_and_only_a_harmful_deploy_stops(seed_range: str):
+    assert_scenarios_pass("--machines", seed_range, "--shrink=1")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_past_bugs_with_machines_stay_fixed():
+    assert_scenarios_pass("--machines", "past-bugs", "--shrink=0")
 
 
 @pytest.mark.long
@@ -210,6 +226,11 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
         "server_steps",
         "disturbances",
         "overrides",
+        "machines/clients",
+        "machines/fleet",
+        "machines/generator",
+        "machines/oracle",
+        "machines/steps",
         *ORACLE_MODULES,
     ],
 )
