@@ -5,7 +5,13 @@ what excuses a delay. An alert is no excuse. The rules, by the name that a `Viol
 
 - ``withdrawn``, ``published``, ``empty``, ``ipv4``, ``ipv6``, ``foreign``: no write makes DNS
   worse.
+- ``withdrawn``: no write removes an address that no majority votes down.
+- ``published``: no write adds an address that must stay out.
+- ``empty``, ``ipv4``: no write empties a name or deletes its A record, except as documented.
+- ``foreign``: no write changes another name.
 - ``stuck``, ``missing``, ``ttl``: DNS converges unless the name has an obstacle.
+
+Time limits run from the fault in the simulated world, and no disturbance restarts them.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Clients may get a failed address for a limited time in all, until its server recovers. After that, a
 page must be open. Nothing inside dnslb is an excuse, so this knows no leaders, retries or alerts.
-The same limit applies to an IPv4-only client that gets no address at all.
+The same limit applies to an IPv4-only client that gets no address at all. The rule is ``unpaged``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Performs a scenario's steps on an installation, and has the oracle judge the results."""
+"""Performs a scenario's steps on an installation, and has the oracle judge the results.
+
+Besides the oracles' rules, there are these:
+
+- ``crash``: no instance exits or logs an internal error.
+- ``command``: no request fails without a documented cause.
+"""
 
 from __future__ import annotations
 
