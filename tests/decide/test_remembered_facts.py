@@ -11,6 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.decide.watchdog import timer_rows
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
@@ -64,6 +65,8 @@ def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(
     lag = ServerLag("ns2", False, "returns the old records", (str(key),), 1, 0.0, False)
     sim = healthy_sim(make_balancer(WWW, A, B, f"tcp://[{IPV6}]:80"), unverified=None)
     sim.vote_all({failed_address: "down"})
+    if failed_address == IPV6:
+        sim.wait(LAST_IPV6_WAIT_S)
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag,))))
     for _ in range(5):
         sim.wait(20)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, settings
@@ -73,6 +74,7 @@ def test_rejected_name_stays_unchanged():
 def test_total_outage_republishes_nothing_beside_a_foreign_record():
     sim = declare_beside([IP_A, IPV6])
     sim.vote_all({IPV6: "down"})
+    sim.wait(LAST_IPV6_WAIT_S)
     sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
     sim.publish(WEB, FOREIGN_IP)
     sim.command("sync")

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.operator_commands import CommandKind
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.dual_stack import (
@@ -82,6 +83,7 @@ def test_limit_of_zero_holds_skipped_addresses_and_standbys(limit: dict[str, flo
 def test_name_moves_only_to_gain_ipv4(votes: dict[str, str], expected: tuple[str, ...]) -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY))
     sim.vote_all(votes)
+    sim.wait(LAST_IPV6_WAIT_S)
     assert published(sim) == expected
 
 

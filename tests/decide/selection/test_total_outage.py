@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.views.status import Status
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
@@ -295,6 +296,7 @@ def test_losing_all_ipv6_addresses_raises_a_warning() -> None:
     sim = healthy_sim(IP_A, IPV6_A, IPV6_B)
     assert alert_severities_and_texts(sim, "family-down") == []
     sim.vote_all({IPV6_A: "down", IPV6_B: "down"})
+    sim.wait(LAST_IPV6_WAIT_S)
     assert published_ips(sim) == (IP_A,)
     ((severity, message),) = alert_severities_and_texts(sim, "family-down")
     assert severity == "warning"

@@ -12,6 +12,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.dns.records import Capabilities
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -158,6 +159,7 @@ def test_follower_does_not_report_the_last_address_of_a_deleted_rrset():
     leader = leader_sim(make_balancer(WWW, A, f"tcp://[{ipv6}]:80"))
     leader.holds_writes = False
     leader.vote_all({ipv6: "down"})
+    leader.wait(LAST_IPV6_WAIT_S)
     sim = follower_of(leader)
     sim.vote_all({ipv6: "down"})
     sim.feed(LeaderChanged(None))

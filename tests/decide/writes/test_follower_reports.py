@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.control.served_records import served_dns_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -35,7 +36,7 @@ def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(addre
     leader, follower = start_leader_and_follower()
     leader.refuse_writes(Failure("refused", "the zone is frozen"))
     leader.vote_all({address: "down"})
-    leader.wait(5)
+    leader.wait(LAST_IPV6_WAIT_S + 5)
     assert leader.refused_write_count
     assert sync_and_get_reports(leader, follower) == []
     leader.refuse_writes(None)
@@ -93,7 +94,7 @@ def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(is_leader: bool)
 def test_follower_knows_that_an_rrset_which_the_leader_deleted_is_absent() -> None:
     leader, follower = start_leader_and_follower()
     leader.vote_all({IPV6: "down"})
-    leader.wait(5)
+    leader.wait(LAST_IPV6_WAIT_S + 5)
     follower.feed(StateLoaded(leader.state, 0.0))
     follower.vote_all({IPV6: "down"})
     assert follower.status.loadbalancers[WWW].published == (IP_A, IP_B)

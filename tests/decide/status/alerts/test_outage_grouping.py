@@ -9,6 +9,7 @@ import pytest
 
 from dnslb.alerts.labels import label_of, with_shown_subject
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure
@@ -107,6 +108,7 @@ def outage_details(sim: ControllerSim) -> list[str]:
 def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
     fail_endpoints(sim, "2001:db8::1", "2001:db8::2")
+    sim.wait(LAST_IPV6_WAIT_S)
     (message,) = outage_details(sim)
     assert message == (
         "2 of 3 endpoints in www.example.org failed and were withdrawn from DNS; "
