@@ -60,6 +60,19 @@ def crash_and_restart_of_dnslb(site, observer, views):
     assert site.pager.messages == []
 
 
+def crash_of_the_primary_of_twelve_names(site, observer, views):
+    primary, standby, _ = site.servers
+    primary.stop()
+    site.wait(lambda: not any(is_published(site, address) for address in primary.addresses))
+    records = site.dns.addresses_by_name()
+    assert all(records[name] == set(standby.addresses) for name in site.standby_names)
+    observer.wait_until_clients_work()
+    views.assert_agreement(primary)
+    primary.start()
+    assert_recovery(site, observer, views)
+    assert site.pager.messages == []
+
+
 def drain(site, server, reason, duration="30m"):
     """Drain as the manual does, at the last member, and return when the server may stop."""
     options = "--reason", reason, "--keep-others", "--for", duration, "--wait"
@@ -291,6 +304,7 @@ def server_keeps_crashing(site, observer, views):
 
 DAYS = (
     crash_and_restart_of_dnslb,
+    crash_of_the_primary_of_twelve_names,
     rolling_deploy,
     overlapping_jobs,
     renumbering,
@@ -308,8 +322,12 @@ DAYS = (
     server_keeps_crashing,
 )
 MANY_NAMES = {"name_count": 50, "standby_count": 8}
-SIZE_BY_DAY = {hung_application: MANY_NAMES, short_database_restart: MANY_NAMES}
-"""These days need servers whose pages are checked infrequently."""
+"""For the days that need servers whose pages are checked infrequently."""
+SIZE_BY_DAY = {
+    hung_application: MANY_NAMES,
+    short_database_restart: MANY_NAMES,
+    crash_of_the_primary_of_twelve_names: {"name_count": 13, "standby_count": 12},
+}
 FIRST_START_S_MAX = 300
 """The slow application has to serve the first checks of every name and member."""
 SETUPS = {
