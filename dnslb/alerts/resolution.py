@@ -110,7 +110,7 @@ def _site_reason(status: Status, key: AlertKey) -> str:
     name = key.subject
     if (site := next((site for site in status.sites if site.name == name), None)) is None:
         return _missing_names_reason(status)
-    if site.counts.living:
+    if site.counts.healthy:
         return ""
     views = (view for view in status.loadbalancers.values() if name in view.sites)
     endpoints = (endpoint for view in views for endpoint in view.endpoints)
@@ -127,7 +127,7 @@ def _pause_reason(status: Status, subject: str, addresses: frozenset[str]) -> st
     unhealthy = {
         endpoint.endpoint.address
         for view in status.loadbalancers.values()
-        if view.living < view.total and pause in status.pauses_covering(view.zone, view.name)
+        if view.healthy_count < view.total and pause in status.pauses_covering(view.zone, view.name)
         for endpoint in view.endpoints
         if endpoint.verdict.state != "up" and (endpoint.published or view.published is None)
     }
@@ -187,7 +187,7 @@ def _name_reason(
     if (view := status.loadbalancers.get(key.name)) is None:
         # The name was removed, unless only this leader's configuration lacks it.
         return _missing_names_reason(status) if is_covered(key.name, status.missing_names) else ""
-    if key.kind == Kind.FAILOVER_BLOCKED and 0 < view.living == view.total:
+    if key.kind == Kind.FAILOVER_BLOCKED and 0 < view.healthy_count == view.total:
         return ""
     needs_records = entry.stops_failover and entry.topic != "health"
     if needs_records and (reason := _unread_reason(status, view.zone, view.name)):
@@ -210,9 +210,9 @@ def _depends_on_health(kind: str) -> bool:
 def _health_reason(
     status: Status, kind: str, view: LoadBalancerView, addresses: frozenset[str]
 ) -> str:
-    if not view.living:
+    if not view.healthy_count:
         return _unknown_name_reason(view)
-    if kind == Kind.ALL_DOWN or view.living == view.total:
+    if kind == Kind.ALL_DOWN or view.healthy_count == view.total:
         return ""
     if kind in (Kind.FAILOVER_BLOCKED, Kind.FAMILY_DOWN) and view.serves_unknown_ipv4:
         return _unchecked(f"the health of the IPv4 addresses of {view.name} is unknown")

@@ -127,7 +127,7 @@ def _describe_unknown_names(status: Status, lbs: Sequence[LoadBalancerView]) -> 
 
 
 def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[str]:
-    for lb in (lb for lb in lbs if lb.living + lb.down_count < lb.total):
+    for lb in (lb for lb in lbs if lb.healthy_count + lb.down_count < lb.total):
         for endpoint in lb.endpoints:
             if (
                 endpoint.published

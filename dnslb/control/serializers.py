@@ -131,7 +131,7 @@ def status_message(
         # endpoints.
         "endpoints": {
             "total": sum(view.total for view in lbs),
-            "living": sum(view.living for view in lbs),
+            "living": sum(view.healthy_count for view in lbs),
         },
         "published_addresses": sum(len(view.published or ()) for view in lbs),
         "unread_names": sum(view.published is None for view in lbs),
@@ -179,7 +179,7 @@ def site_message(site: SiteView) -> messages.Site:
     return {
         "name": site.name,
         "names": site.names,
-        "addresses": {"total": site.counts.total, "living": site.counts.living},
+        "addresses": {"total": site.counts.total, "living": site.counts.healthy},
         "published_addresses": site.counts.published,
         "override": override_message(site.override),
     }
@@ -192,7 +192,7 @@ def lb_summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
         "state": view.state,
         "published": None if view.published is None else list(view.published),
         "desired": list(view.desired),
-        "endpoints": {"total": view.total, "living": view.living},
+        "endpoints": {"total": view.total, "living": view.healthy_count},
         "rule": view.rule,
         "sentence": view.sentence,
         "frozen": view.frozen,

@@ -254,7 +254,7 @@ class ReconstructedState:
             name=line.name,
             zone=line.zone,
             state=line.state,
-            living=line.living,
+            healthy_count=line.living,
             total=line.count,
             disputed=(),
             desired=tuple(line.desired),

@@ -282,7 +282,7 @@ def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_coun
     notifier.collect_incidents(70)
     status = notifier.sim.status
     # A CNAME whose target is unknown has that state even if another target is healthy.
-    view = replace(status.loadbalancers[WWW], living=healthy_count)
+    view = replace(status.loadbalancers[WWW], healthy_count=healthy_count)
     problems = problems_by_key(replace(status, loadbalancers={WWW: view}))
     assert problems["failover-blocked", WWW].continues == ((outage,) if outage else ())
 

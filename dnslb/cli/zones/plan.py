@@ -430,9 +430,9 @@ def is_settled(status: Status) -> bool:
     later, or HTTP checks that auto-detection adds, so each of them needs its first check result.
     A new name with a healthy standby must have finished waiting for its primary.
     """
-    if any(lb.living and lb.rule == "unknown" for lb in status.loadbalancers.values()):
+    if any(lb.healthy_count and lb.rule == "unknown" for lb in status.loadbalancers.values()):
         return False
-    degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.living < lb.total)
+    degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
     return status.gate is None and not any(
         (e.verdict.state == "up" and e.counts_as != "living" and e.override is None)
         or (

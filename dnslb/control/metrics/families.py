@@ -373,8 +373,8 @@ def _site_address_counts(scrape: _Scrape) -> dict[tuple[str, str], float]:
     counts_by_labels: dict[tuple[str, str], float] = {}
     for site in scrape.status.sites:
         counts_by_labels[site.name, "all"] = site.counts.total
-        counts_by_labels[site.name, "living"] = site.counts.living
-        counts_by_labels[site.name, "dead"] = site.counts.dead
+        counts_by_labels[site.name, "living"] = site.counts.healthy
+        counts_by_labels[site.name, "dead"] = site.counts.down
     return counts_by_labels
 
 
@@ -495,13 +495,13 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "etcdcontroller_lb_healthy_endpoints",
         "Endpoints that count as healthy, after overrides.",
-        lambda s: {lb.name: lb.living for lb in s.lbs},
+        lambda s: {lb.name: lb.healthy_count for lb in s.lbs},
         labels=("lb",),
     ),
     _gauge(
         "etcdcontroller_lb_unhealthy_endpoints",
         "Endpoints that count as unhealthy, drained or unknown.",
-        lambda s: {lb.name: lb.total - lb.living for lb in s.lbs},
+        lambda s: {lb.name: lb.total - lb.healthy_count for lb in s.lbs},
         labels=("lb",),
     ),
     *_PROCESS_METRICS,

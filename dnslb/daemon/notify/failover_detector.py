@@ -242,7 +242,7 @@ class FailoverDetector:
         for name in names:
             view = status.loadbalancers[name]
             old = old_views.get(name, view)
-            if name not in self._states and view.living == view.total:
+            if name not in self._states and view.healthy_count == view.total:
                 continue
             state = self._states.setdefault(name, _NameState())
             state.update(old, view, status.at)

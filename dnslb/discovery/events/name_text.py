@@ -184,7 +184,7 @@ def _failure_report(view: LoadBalancerView, context: NameContext, status: Status
     failure = f"the health check fails for {result}"
     advice = f"{context.rival_note} {advice}"
     is_replaced = bool(view.published) and down_addresses.isdisjoint(view.published or ())
-    if view.living and is_replaced and failing[0].endpoint.address in context.withdrawn:
+    if view.healthy_count and is_replaced and failing[0].endpoint.address in context.withdrawn:
         return Report("FailedOver", f"failed over to {_in_dns(view)}, because {failure}.{advice}")
     return Report("CheckFailed", f"{failure}. {_describe_dns(view)}{advice}")
 
@@ -226,6 +226,6 @@ def _describe_dns(view: LoadBalancerView) -> str:
         return f"DNS has {_in_dns(view)}."
     if view.published is None and not view.is_unserved:
         return "dnslb has not read the name's records yet."
-    if view.living or view.is_unserved:
+    if view.healthy_count or view.is_unserved:
         return "The name is not published."
     return "The name is not published until an address is healthy."

@@ -114,7 +114,7 @@ class OutputWriter:
             name=view.name,
             zone=view.zone,
             state=view.state,
-            living=view.living,
+            living=view.healthy_count,
             desired=list(view.desired),
             published=None if view.published is None else list(view.published),
             rule=view.rule,

@@ -152,7 +152,7 @@ def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
     sim.vote("a3", {IP_A: "down"})
     assert [agent.fresh for agent in sim.status.agents] == [False, False, True]
     assert "a1 is not reporting" in sim.status.agents[0].sentence
-    assert sim.status.loadbalancers[WWW].living == 0
+    assert sim.status.loadbalancers[WWW].healthy_count == 0
     assert sim.dns(WWW) == (IP_A, IP_B)
     for agent in ("a1", "a2"):
         sim.vote(agent, {IP_A: "down"}, age_s=3.0)

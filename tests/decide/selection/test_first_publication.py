@@ -184,7 +184,7 @@ def sim_restarted_with_primary_down() -> ControllerSim:
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
     sim.vote_all({IP_A: "down", IP_D: "up"})
     sim.wait(5)
-    assert sim.status.loadbalancers[WWW].living == 1
+    assert sim.status.loadbalancers[WWW].healthy_count == 1
     return sim
 
 

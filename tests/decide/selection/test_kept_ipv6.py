@@ -38,7 +38,7 @@ def test_last_ipv6_address_leaves_15_s_after_its_failure(down_after_s, wait_s):
 
 def test_waiting_address_is_shown_as_down_with_the_reason_why_it_stays():
     view = with_failed_ipv6(PRIMARY).status.loadbalancers[NAME]
-    assert (view.state, view.living) == ("degraded", 1)
+    assert (view.state, view.healthy_count) == ("degraded", 1)
     assert f"{PRIMARY_V6} stays in DNS for up to 15 s" in view.sentence
 
 

@@ -78,7 +78,7 @@ def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> Non
             for endpoint_view in lb_view.endpoints
             if endpoint_view.counts_as == "living"
         ]
-        assert (lb_view.living, lb_view.total) == (len(healthy_views), 2)
+        assert (lb_view.healthy_count, lb_view.total) == (len(healthy_views), 2)
         return [
             (endpoint_view.endpoint.address, endpoint_view.asks, endpoint_view.verdict.state)
             for endpoint_view in lb_view.endpoints

@@ -69,7 +69,7 @@ def test_drained_endpoint_is_not_counted_as_down() -> None:
     assert sim.command("drain", A).ok
     sim.vote_all({B: "down"})
     lb_view = sim.status.loadbalancers[WWW]
-    assert (lb_view.living, lb_view.down_count, lb_view.total) == (1, 1, 3)
+    assert (lb_view.healthy_count, lb_view.down_count, lb_view.total) == (1, 1, 3)
 
 
 def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:

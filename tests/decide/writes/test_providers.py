@@ -146,7 +146,7 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
         "corp.example, but the configuration assigns that zone to provider public" in alert.sentence
     )
     lb_view = sim.status.loadbalancers[CORP_NAME]
-    assert (lb_view.state, lb_view.living) == ("unknown", 2)
+    assert (lb_view.state, lb_view.healthy_count) == ("unknown", 2)
     assert lb_view.sentence.startswith("not updated, because the zone lookup failed")
 
 

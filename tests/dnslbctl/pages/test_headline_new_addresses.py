@@ -19,5 +19,5 @@ def test_only_an_address_that_does_not_pass_degrades_the_headline(vote, label):
     sim.wait(2)
     sim.vote_all({SECOND: vote})
     sim.wait(2)
-    assert sim.status.loadbalancers[lb.name].living == 1
+    assert sim.status.loadbalancers[lb.name].healthy_count == 1
     assert headline(status(sim.status)).label == label

@@ -22,5 +22,5 @@ def cursor_line(driver: ConsoleDriver) -> str:
 
 def with_balancer_down(name: str) -> dict[str, LoadBalancerView]:
     lbs_by_name = dict(BUSY_STATUS.loadbalancers)
-    lbs_by_name[name] = replace(lbs_by_name[name], state="down", living=0)
+    lbs_by_name[name] = replace(lbs_by_name[name], state="down", healthy_count=0)
     return lbs_by_name
