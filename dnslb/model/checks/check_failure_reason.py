@@ -55,7 +55,7 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "service-error": "passes despite the error ",
     "unresolved": "does not resolve: ",
     "wrong-role": "the Redis server is a ",
-    "presumed": "presumed down, because other sites on this server are failing",
+    "presumed": "presumed down, as other sites on the server are failing",
     "not-checked": "not checked: ",
     "unsupported": "the Go healthagent cannot run this check",
 }

@@ -133,3 +133,17 @@ def test_pages_recover_right_after_a_short_database_restart(outage_s: int) -> No
     sim.faults = {}
     assert sim.run(3).reported(pages) == {UP}
     assert sim.run(5).request_count(sim.pages) <= 15, "the sweep has ended"
+
+
+def test_retries_do_not_displace_the_sample_while_cpu_is_short() -> None:
+    sim = started()
+    sim.schedule.throttle.queued_s_max = 22
+    for step in range(300):
+        if step == 50:
+            sim.fail(sim.pages)
+        sim.run_until(sim.now + 0.2)
+        sim.schedule.record_cpu_wait(0.2, sim.now)
+        if presumed(sim):
+            break
+    assert sim.schedule.throttle.is_active
+    assert presumed(sim)

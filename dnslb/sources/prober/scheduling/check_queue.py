@@ -114,7 +114,7 @@ class CheckQueue:
 
     def add_retry(self, page: Probe, now: float) -> None:
         """Retry a page soon if it has only just failed, so that a brief outage sends no alert."""
-        if page.vote.has_passed and now - page.vote.changed_at < NEW_FAILURE_S:
+        if has_just_failed(page, now):
             self._retry_at_by_page[page] = now + NEW_FAILURE_RETRY_S
 
     def discard_recheck(self, page: Probe) -> None:
@@ -199,6 +199,12 @@ class CheckQueue:
         if may_yield and not self.is_hanging and self._should_yield():
             return None
         return self._infrequent_first_checks.pop_due(now)
+
+
+def has_just_failed(page: Probe, now: float) -> bool:
+    """Return whether a page that is down worked until recently, and has failed its own check."""
+    vote = page.vote
+    return vote.has_passed and now - NEW_FAILURE_S < vote.changed_at <= vote.failed_at
 
 
 def _is_busy(page: Probe, now: float) -> bool:
