@@ -117,7 +117,7 @@ class Views:
             if record["msg"].endswith(" starting"):
                 alert_by_key.clear()
                 is_down_by_address.clear()
-            elif record["logger"] == "dnslb.alerts" and "kind" in fields:
+            elif record["logger"] == "dnslb.alerts" and "subject" in fields:
                 alert_by_key[fields["kind"], fields["subject"]] = fields
             elif fields.get("event") == "verdict":
                 label, _, text = record["msg"].partition(": ")
