@@ -21,6 +21,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import RETRY_RESULT, CheckResult
+from tests.daemon.commands.deploy_rig import no_routes
 from tests.doubles.operations import ep, make_lb_view, make_status
 from tests.fake_clock import FakeClock
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A
@@ -92,7 +93,7 @@ class DrainedServer(ProberHarness):
 
         unused = [pytest.fail] * 4
         operations = DaemonOperations(
-            self._status, EventLog(), FakeClock(), accept, self._check, *unused
+            self._status, EventLog(), FakeClock(), accept, self._check, *unused, no_routes()
         )
         return await operations.perform(Command("clear", (A,), "kim", **options), timeout_s)
 

@@ -34,6 +34,7 @@ from dnslb.verify.dns_query import Answer, NameServer, Question, Records
 from dnslb.verify.periodic import DnsVerifier
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ZoneServers
+from tests.daemon.commands.deploy_rig import no_routes
 from tests.doubles.operations import (
     VERIFIED_ZONE,
     FakeOperations,
@@ -121,6 +122,7 @@ class WaitRig:
             self.verifier.refresh_servers_nowait,
             FakeOperations(status).forecast,
             pytest.fail,
+            no_routes(),
         )
 
     async def _check_endpoints(self, monitors: object, since_mono: float) -> dict[Any, int]:
@@ -444,6 +446,21 @@ async def test_safe_to_stop_is_revoked_if_a_name_server_stops_confirming_it(
         await trio.sleep(100)
         assert await rig.stop_advice() == "safe to stop"
         rig.servers.fixed_response_by_server[NS2] = response
+        await trio.sleep(70)
+        assert (await rig.stop_advice()).startswith("do not stop yet: ")
+
+
+async def test_old_response_of_the_name_servers_does_not_show_that_it_is_safe_to_stop(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def hang(server: NameServer, asked: Question, limit_s: float) -> None:
+        await trio.sleep_forever()
+
+    rig = WaitRig()
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        assert await rig.stop_advice() == "safe to stop"
+        monkeypatch.setattr(rig.servers, "query", hang)
         await trio.sleep(70)
         assert (await rig.stop_advice()).startswith("do not stop yet: ")
 

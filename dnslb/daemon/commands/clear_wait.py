@@ -1,0 +1,103 @@
+"""Runs the wait of ``clear --wait``, in which each name's own check decides the result.
+
+The sample that ended the drain can miss a broken site, and the sites of a restarted server are
+voted up together, unchecked. A name that fails may recover until the timeout.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import trio
+
+from dnslb.api.server_names import server_list
+from dnslb.api.text import join_limited, plural
+from dnslb.daemon.commands.affected_records import Record
+from dnslb.daemon.commands.clear_evidence import ClearEvidence
+from dnslb.daemon.commands.propagation_wait import cleared_records
+from dnslb.daemon.commands.propagation_waiter import PropagationWaiter
+from dnslb.daemon.commands.server_comparison import Excuse, find_excuses, is_failing
+from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.errors import WaitInterrupted
+from dnslb.model.operator_commands import Command
+from dnslb.model.views.status import Status
+from dnslb.net.watchable import Watchable
+
+REPLY_MARGIN_S = 1.0
+"""How long before the timeout the checks end, so that unchecked names do not fail the command."""
+_RECOVERY_POLL_S = 1.0
+_EXCUSE_TEXTS = {
+    Excuse.HAS_ENOUGH: "enough other addresses are healthy",
+    Excuse.FAILS_EVERYWHERE: "all other servers fail too",
+}
+
+
+class ClearWait:
+    """Waits until a cleared server has passed its checks, and is back in DNS."""
+
+    def __init__(
+        self,
+        status: Watchable[Status],
+        command: Command,
+        waiter: PropagationWaiter,
+        evidence: ClearEvidence,
+    ) -> None:
+        self._status = status
+        self._command = command
+        self._waiter = waiter
+        self._evidence = evidence
+
+    async def wait(self, deadline_mono: float) -> str | None:
+        """Return None on success, or else the reason for failure; see `PropagationWaiter.wait`."""
+        if blocker := await self._check_while_waiting(deadline_mono):
+            return blocker
+        with trio.move_on_at(deadline_mono - REPLY_MARGIN_S):
+            while await self._evidence.check_each(self._records()):
+                if blocker := await self._waiter.wait(deadline_mono):
+                    return blocker
+        if describe_failures(self._status.value, self._command, self._waiter.reply):
+            return await self._waiter.wait(deadline_mono)
+        return None
+
+    async def _check_while_waiting(self, deadline_mono: float) -> str | None:
+        """Wait for the name servers, and use that time for the checks."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_checking)
+            try:
+                return await self._waiter.wait(deadline_mono)
+            except WaitInterrupted as error:
+                interruption = error  # The nursery would wrap it in an exception group.
+            finally:
+                nursery.cancel_scope.cancel()
+        raise interruption
+
+    async def _keep_checking(self) -> None:
+        while True:
+            await self._evidence.check_each(self._records())
+            await trio.sleep(_RECOVERY_POLL_S)
+
+    def _records(self) -> list[Record]:
+        return cleared_records(self._status.value, self._command, self._waiter.reply)
+
+    def describe_exceptions(self) -> Iterator[str]:
+        """Yield lines with the names for which a successful wait does not vouch."""
+        records = self._records()
+        excuses = find_excuses(self._status.value, records)
+        for excuse, text in _EXCUSE_TEXTS.items():
+            if excused := [r for r in records if excuses.get((r.name, r.address)) is excuse]:
+                yield f"{_describe(self._status.value, excused)}; ignored, because {text}"
+        if names := self._evidence.unchecked_names(records):
+            yield f"--timeout left no time to check {plural(len(names), 'name')}"
+
+
+def describe_failures(status: Status, command: Command, reply: RespondToCommand) -> tuple[str, ...]:
+    """Return a line with the names in which a cleared server fails without an excuse, if any."""
+    records = cleared_records(status, command, reply)
+    excuses = find_excuses(status, records)
+    failed = [r for r in records if is_failing(r) and (r.name, r.address) not in excuses]
+    return (_describe(status, failed),) if failed else ()
+
+
+def _describe(status: Status, failed: list[Record]) -> str:
+    servers = server_list(sorted({r.address for r in failed}), status.server_by_address, 3)
+    return f"the checks of {servers} fail in {join_limited(sorted({r.name for r in failed}))}"

@@ -1,0 +1,67 @@
+"""Finds the records that lead clients to a drained machine, although the drain selects others.
+
+No I/O. `AddressOwners` and `CnameTargets` supply the facts that the status lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from dnslb.daemon.commands.address_owners import AddressOwners
+from dnslb.daemon.commands.affected_records import name_value_pairs
+from dnslb.daemon.commands.cname_targets import CnameTargets
+from dnslb.model.cname import is_cname_target
+from dnslb.model.views.removed_addresses import removed_records
+from dnslb.model.views.status import Status
+
+Routes = frozenset[tuple[str, str]]
+"""Pairs of a name and an address or CNAME target."""
+
+
+@dataclass(frozen=True)
+class MachineRoutes:
+    """Answers which servers a drain is about, and which records lead to them."""
+
+    owners: AddressOwners
+    targets: CnameTargets
+
+    def servers_of(self, status: Status, selector: str, addresses: Collection[str]) -> set[str]:
+        """Return the server that ``selector`` names, or else those that have ``addresses``."""
+        owners = {**self.owners.last, **status.server_by_address}
+        if (name := selector.removesuffix(".")) in owners.values():
+            return {name}
+        return {owners[address] for address in addresses if address in owners}
+
+    def ownerless(self, status: Status, names: Collection[str]) -> Routes:
+        """Return the addresses that were removed from ``names``, and belong to no server now.
+
+        A removed address loses its host and site, so any of them may lead to the drained machine.
+        """
+        owners = self._current_owners(status)
+        removed = (record for record in removed_records(status) if record.address not in owners)
+        return frozenset((name, address) for name, address, _ in removed if name in names)
+
+    def known(self, status: Status, addresses: Collection[str], servers: Collection[str]) -> Routes:
+        """Return the other records that are known to lead to ``addresses`` or ``servers``.
+
+        These are the servers' present and last owned addresses wherever they are no endpoint, and
+        the CNAMEs to any of the addresses.
+        """
+        owners = self._current_owners(status)
+        present = {address for address, server in owners.items() if server in servers}
+        former = {a for a, name in self.owners.last.items() if name in servers and a not in owners}
+        routes: set[tuple[str, str]] = set()
+        if former:
+            routes = {(name, a) for name, a, _ in removed_records(status) if a in former}
+        targets = self.targets.leading_to(present.union(addresses, (a for _, a in routes)))
+        if values := frozenset(present | targets).difference(addresses):
+            for name, value in name_value_pairs(status, values):
+                lb = status.loadbalancers.get(name)
+                if is_cname_target(value) or lb is None or value not in lb.addresses:
+                    routes.add((name, value))
+        return frozenset(routes)
+
+    def _current_owners(self, status: Status) -> Mapping[str, str]:
+        # The status may not reflect a reload yet.
+        return {**status.server_by_address, **self.owners.configured}

@@ -1,0 +1,166 @@
+"""Runs operator commands against the real controller, in simulated time and with in-memory DNS."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import trio
+
+from dnslb.control.stop_advice import fetch_stop_advice
+from dnslb.daemon.commands.address_owners import AddressOwners
+from dnslb.daemon.commands.cname_targets import CnameTargets
+from dnslb.daemon.commands.machine_routes import MachineRoutes
+from dnslb.daemon.commands.submit import DaemonOperations
+from dnslb.daemon.observe.event_log import EventLog
+from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
+from dnslb.errors import StoreError
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
+from dnslb.model.operator_commands import Command, CommandKind, CommandReply
+from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
+from dnslb.net.watchable import Watchable
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.doubles.operations import VERIFIED_ZONE
+from tests.fake_clock import FakeClock
+
+WEB1, WEB2, MAIL1, MAIL2 = (f"192.0.2.{octet}" for octet in (1, 2, 11, 12))
+SERVERS = {WEB1: "web1", MAIL1: "web1", WEB2: "web2", MAIL2: "web2"}
+TICK_S = 10.0
+
+
+def no_routes() -> MachineRoutes:
+    """Return the routes of an installation without ``[servers]`` and CNAME records."""
+    return MachineRoutes(AddressOwners({}), CnameTargets(pytest.fail))
+
+
+def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
+    """Return a name with checks of its own, by default on both servers."""
+    urls = (f"http://{address}:80/{label}" for address in addresses or (WEB1, WEB2))
+    return make_balancer(f"{label}.example.org", *urls, **{"ttl": 5, **policy})
+
+
+class DeployRig:
+    """A leader whose agent notices a change of ``broken`` only when it is asked to check."""
+
+    def __init__(self, servers: Mapping[str, str], predecessor: DeployRig | None) -> None:
+        self._clock = FakeClock()
+        self.broken: set[tuple[str, str]] = set()
+        """The label of each site that fails, with the address."""
+        self.check_duration_s = 0.01
+        self.lookups: dict[str, LookupResult[str]] = {}
+        self.steered: dict[str, Any] = {}
+        self.store_error = ""
+        self._votes: dict[Monitor, int] = {}
+        self.sim = ControllerSim(settings(), now=self._clock.now())
+        if predecessor:
+            self.sim.state = predecessor.sim.state
+            self.sim.records = predecessor.sim.records
+        self.status: Watchable[Any] = Watchable(None)
+        self.owners = AddressOwners(servers)
+        self.operations = DaemonOperations(
+            self.status,
+            EventLog(),
+            self._clock,
+            post_event=self._submit,
+            check_endpoints=self._check,
+            query_name_servers=self._query,
+            refresh_zone=pytest.fail,
+            forecast=pytest.fail,
+            check_deletion=pytest.fail,
+            routes=MachineRoutes(self.owners, CnameTargets(self._look_up)),
+        )
+        self.operations.observe_state(self.sim.state)
+
+    def load(self, *lbs: LoadBalancer, servers: Mapping[str, str] = SERVERS) -> None:
+        """Start with a configuration, or reload it."""
+        named = (replace(lb, server_names=tuple(servers.items())) for lb in lbs)
+        self.sim.settings = settings(*named, agents=("a1",))
+        self.owners.reconfigure(servers)
+        if self.status.value is None:
+            self.sim.start()
+        else:
+            self.sim.feed(SettingsChanged(self.sim.settings))
+        self.report()
+
+    def report(self) -> None:
+        """Send the votes, and publish a status in which the name servers follow at once."""
+        now = self.sim.now = self._clock.now()
+        monitors = self.sim.status.monitors
+        votes = bytes(self._votes.get(monitor, UP) for monitor in monitors.monitors)
+        self.sim.feed(ReportArrived(Report("a1", monitors, votes, now.mono, now.wall)))
+        status = self.sim.status
+        changes = tuple(replace(c, published_wall=c.applied_wall) for c in status.changes)
+        zones = {VERIFIED_ZONE.name: replace(VERIFIED_ZONE, confirmed_wall=0.0)}
+        self.status.set(replace(status, at=now, changes=changes, zones=zones, steered=self.steered))
+
+    async def keep_reporting(self) -> None:
+        while True:
+            await trio.sleep(TICK_S)
+            self.report()
+
+    async def fail(self, label: str, *addresses: str) -> None:
+        """Break a site, and let the agent notice."""
+        self.broken.update((label, address) for address in addresses)
+        await self._check(self.sim.status.monitors.monitors, 0.0)
+
+    async def run(
+        self, kind: CommandKind, subject: str, timeout_s: float = 40.0, **options: Any
+    ) -> CommandReply:
+        command = Command(kind, (subject,), "kim", "deployment", **{"wait": True, **options})
+        return await self.operations.perform(command, timeout_s)
+
+    async def advice(self, address: str = WEB1) -> str:
+        return (await fetch_stop_advice(self.operations))[address]["sentence"]
+
+    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+        if self.store_error:
+            raise StoreError(self.store_error)
+        for change in changes:
+            self.sim.state = self.sim.state.apply(change)
+        return self.sim.state
+
+    def _submit(self, event: CommandReceived) -> None:
+        self.sim.now = self._clock.now()
+        self.sim.feed(event)
+        self.report()
+        self.operations.deliver_reply(self.sim.responses_by_ticket[event.ticket])
+
+    async def _check(self, monitors: Sequence[Monitor], since_mono: float) -> dict[Monitor, int]:
+        await trio.sleep(self.check_duration_s * len(monitors))
+        votes = {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
+        self._votes |= votes
+        self.report()
+        return votes
+
+    async def _query(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        await trio.sleep(0.01)
+        return ServedAnswers({"ns1": self.sim.dns(key.name, key.rtype)})
+
+    async def _look_up(self, target: str) -> LookupResult[str]:
+        if target not in self.lookups:
+            raise LookupFailed("SERVFAIL")
+        return self.lookups[target]
+
+
+@asynccontextmanager
+async def leader(
+    *lbs: LoadBalancer, servers: Mapping[str, str] = SERVERS, after: DeployRig | None = None
+) -> AsyncIterator[DeployRig]:
+    """Run a leader, which takes over the state and the records of the one in ``after``."""
+    rig = DeployRig(servers, after)
+    rig.load(*lbs, servers=servers)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(rig.keep_reporting)
+        nursery.start_soon(rig.operations.drain_tracker.run)
+        nursery.start_soon(rig.owners.run, rig, rig.status, lambda: True)
+        await trio.sleep(TICK_S + 1)
+        yield rig
+        nursery.cancel_scope.cancel()
