@@ -117,6 +117,13 @@ def test_past_bugs_with_machines_stay_fixed():
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("seed_range", split_seed_range(range(1, 16)))
+def test_guarantees_hold_if_any_two_names_are_a_large_change(seed_range: str):
+    assert_scenarios_pass(seed_range, "--shrink=0", module="tests.generated.large_changes")
+
+
+@pytest.mark.long
 def test_oracle_detects_reverted_fixes_for_the_guarantee():
     assert_scenarios_pass(module="tests.generated.clock_mutations")
 

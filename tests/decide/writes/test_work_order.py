@@ -181,6 +181,24 @@ def test_rate_limited_provider_delays_the_status_by_ten_seconds(sim: TwoSpeedSim
     assert len(names_shown_with(sim, A)) == len(ZONES) - 9
 
 
+def test_large_change_does_not_delay_the_page_for_unknown_health(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(work_order, "SMALL_CHANGE_NAMES_MAX", 2)
+    lbs = [make_balancer("www.example.org", A, B), *(make_balancer(name, C) for name in ZONES)]
+    sim = TwoSpeedSim(settings(*lbs, agents=("a1",)), ("example.org", *ZONES))
+    sim.slow_zones = ZONES
+    sim.start().vote_all("up")
+    sim.wait(20)
+    sim.write_one_zone_per_second(1)
+    sim.vote_all({A: "unknown", B: "unknown"})
+    sim.write_one_zone_per_second(11)
+    sim.wait(48)
+    assert "failover-blocked" not in sim.alert_kinds()
+    sim.wait(1.1)
+    assert "failover-blocked" in sim.alert_kinds()
+
+
 def test_command_completes_every_stage(sim: TwoSpeedSim) -> None:
     sim.slow_zones = SLOW_ZONES
     sim.vote_all({A: "down"})
