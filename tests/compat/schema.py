@@ -43,6 +43,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "log-fields.incident": incidents._Fields,
         "event.read": input_codec._StoredZoneRead,
         "event.written": input_codec._StoredWriteResult,
+        "event.touched": input_codec._StoredZoneNotice,
         "event.sighted": input_codec._StoredPropagationCheck,
         **{
             f"event.{name}": event_type

@@ -25,6 +25,8 @@ _WRITE_BLOCK_TEXTS: Mapping[WriteBlockReason, str] = {
 }
 TRANSIENT_BLOCK_TEXTS = (_WRITE_BLOCK_TEXTS["in-flight"], _WRITE_BLOCK_TEXTS["interval"])
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
+RATE_LIMIT_BLOCK_TEXT = "waiting for the provider's API rate limit"
+"""The value of `ZoneView.blocked` while dnslb queues the zone's updates for that limit."""
 _UNSERVED_TEXTS = {
     "lookup": "the zone lookup failed: {}",
     "no-zone": "the provider has no zone for it",
@@ -53,6 +55,9 @@ def describe_write_block(block: WriteBlockReason | None, settings: Settings) -> 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
     failure_streak = zone.errors.current_failure
     provider = settings.provider_of(zone.name)
+    block_text = describe_write_block(zone.writes.block, settings)
+    if zone.are_updates_rate_limited and zone.writes.block not in ("dry-run", "no-lease"):
+        block_text = RATE_LIMIT_BLOCK_TEXT
     return ZoneView(
         name=zone.name,
         last_read_wall=zone.reads.last_wall,
@@ -65,7 +70,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         failed_wall=failure_streak.last_failure_wall if failure_streak else None,
         refused=zone.errors.refused_names,
         refused_ips_by_name=zone.errors.quarantine.refused_addresses,
-        blocked=describe_write_block(zone.writes.block, settings),
+        blocked=block_text,
         lagging=zone.verification.report.lagging,
         unqueried_servers=zone.verification.report.unasked,
         lame_servers=zone.verification.report.not_serving,

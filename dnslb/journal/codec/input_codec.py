@@ -33,6 +33,7 @@ from dnslb.decide.events_and_actions import (
     MarkerRead,
     MemberConfigsCompared,
     PublicationChecked,
+    RateLimitWaitsChanged,
     ReportArrived,
     SettingsChanged,
     StateLoaded,
@@ -168,6 +169,16 @@ class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
     not_serving: tuple[str, ...] = ()
 
 
+class _StoredZoneNotice(msgspec.Struct, omit_defaults=True):
+    """The stored form of `ZonesPossiblyChanged` and of `RateLimitWaitsChanged`.
+
+    They share one name in the journal, because 0.9.0 cannot read an event with an unknown name.
+    """
+
+    zones: tuple[str, ...]
+    rate_limit: RateLimitWaitsChanged | None = None
+
+
 _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "answered": ZoneLookupEnded,
     "command": CommandReceived,
@@ -179,7 +190,6 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "lease": LeaseChanged,
     "marker": MarkerRead,
     "stalled": LoopStalled,
-    "touched": ZonesPossiblyChanged,
 }
 """The event classes that are stored without conversion, by their name in the journal."""
 _NAME_BY_EVENT_TYPE = {event_type: name for name, event_type in _PLAIN_EVENT_TYPES.items()}
@@ -264,6 +274,10 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 silent=report.silent,
                 not_serving=report.not_serving,
             )
+        case ZonesPossiblyChanged(zones):
+            return "touched", _StoredZoneNotice(zones)
+        case RateLimitWaitsChanged():
+            return "touched", _StoredZoneNotice((), event)
         case LeaseChanged(Lease() as lease):
             # The controller does not use the lease's expiry, and JSON cannot encode infinity.
             return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
@@ -318,6 +332,9 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
             not_serving=stored_check.not_serving,
         )
         return PublicationChecked(report)
+    if name == "touched":
+        notice = msgspec.json.decode(raw_json, type=_StoredZoneNotice)
+        return notice.rate_limit or ZonesPossiblyChanged(notice.zones)
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "

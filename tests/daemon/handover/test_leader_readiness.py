@@ -24,7 +24,7 @@ from dnslb.daemon.handover.provider_access import (
 )
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_TIMEOUT_S
-from dnslb.errors import ProviderRefusal
+from dnslb.errors import CallDeferred, ProviderRefusal
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.system.systemd_credentials import RESTART_NOTE
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -381,4 +381,18 @@ async def test_missing_receiver_still_warns_while_the_other_member_does_not_resp
             assert "unlike m1, it has no [notify] receiver" in member.warning
         member.has_receiver_by_peer = {**later_peers, "m0": None}
         await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
+
+
+async def test_call_that_is_left_to_the_leader_is_no_failure(
+    member: Member, monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
+) -> None:
+    async def defer(name: str) -> None:
+        member.read_count += 1
+        raise CallDeferred("the rate limit is nearly used up", 30)
+
+    monkeypatch.setattr(member, "find_zone", defer)
+    async with member.running():
+        await trio.sleep(900)
+        assert member.read_count > 3
         assert not member.warning

@@ -8,10 +8,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.daemon.publish.rate_limit_watch import RateLimitWatch
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneFinder, ZoneWorker
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
+    RateLimitWaitsChanged,
     ReadZone,
     WriteEnded,
     ZoneLookupEnded,
@@ -24,6 +26,7 @@ from tests.daemon.sample_data import lease
 from tests.doubles.hosted.api import API_TOKEN
 from tests.doubles.hosted.cloudflare_account import CloudflareAccount
 from tests.fake_clock import FakeClock
+from tests.providers.alert_recorder import AlertRecorder
 
 A, B = "192.0.2.1", "192.0.2.2"
 
@@ -34,6 +37,7 @@ class Process:
     def __init__(self, account: CloudflareAccount, nursery: trio.Nursery, term: int = 1) -> None:
         self.events: list[Event] = []
         self.errors: list[Failure] = []
+        self.waiting_zones: set[str] = set()
         self._lease = lease(term=term)
         clock = FakeClock()
         gate = WriteGate(clock)
@@ -46,6 +50,14 @@ class Process:
         self._workers = {zone: ZoneWorker(zone, self.context) for zone in account.doubles_by_zone}
         for worker in self._workers.values():
             nursery.start_soon(worker.run)
+        self._alerts = AlertRecorder()
+        nursery.start_soon(RateLimitWatch(self.context, self._alerts, lambda: True, "").run)
+
+    @property
+    def alerts(self) -> list[str]:
+        """The severity of each firing alert, and what it reports as waiting."""
+        alerts = self._alerts.alerts_by_key.values()
+        return [f"{severity}: {text.partition(' for the API')[0]}" for severity, text in alerts]
 
     async def start(self) -> Process:
         for worker in self._workers.values():
@@ -69,6 +81,8 @@ class Process:
     def _on_event(self, event: Event) -> None:
         self.events.append(event)
         match event:
+            case RateLimitWaitsChanged(waiting, resumed):
+                self.waiting_zones = self.waiting_zones.union(waiting).difference(resumed)
             case WriteEnded(outcome) if getattr(outcome.result, "kind", "") == "gated":
                 self._workers[outcome.plan.zone].apply_plan_nowait(outcome.plan)
             case MarkerClaimEnded(zone, token, Failure(kind="gated")):
@@ -109,7 +123,7 @@ async def test_hundred_zones_fail_over_after_a_deploy_and_other_work_waits(
     assert account.count_zones_with(A) == 100
     for _ in range(3):
         await process.read()
-    assert all(worker.is_rate_limited for worker in process.context.workers_by_zone.values())
+    assert process.alerts == ["info: 100 zones are waiting"]
     await process.write((A, B), (A,))
     assert (account.count_zones_with(B), process.errors) == (0, [])
     assert account.blocked_until == -math.inf
@@ -123,8 +137,12 @@ async def test_failover_queues_while_another_tool_has_used_up_the_limit(
     process = await Process(account, nursery).start()
     account.use_calls(1175)
     await process.write((A, B), (B,))
-    assert account.count_zones_with(A) == 3
-    await trio.sleep(330)
+    assert account.count_zones_with(A) == len(process.waiting_zones) == 3
+    assert process.alerts == ["info: 3 zones are waiting"]
+    await trio.sleep(60)
+    assert process.alerts == ["warning: 3 zones are waiting"]
+    await trio.sleep(270)
+    assert (process.alerts, process.waiting_zones) == ([], set())
     assert (account.count_zones_with(A), process.errors) == (0, [])
     assert account.blocked_until == -math.inf
 
@@ -156,7 +174,7 @@ async def test_zone_lookup_waits_for_the_limit_without_an_error(
     nursery.start_soon(finder.run)
     finder.find_zones_nowait(["c0.example"])
     await trio.sleep(100)
-    assert process.events == []
+    assert (process.events, process.alerts) == ([], ["warning: zone lookups are waiting"])
     await trio.sleep(230)
     assert process.events == [ZoneLookupEnded("c0.example", "c0.example")]
 

@@ -115,6 +115,7 @@ EVENTS = (
         )
     ),
     events_and_actions.ZonesPossiblyChanged((ZONE,)),
+    events_and_actions.RateLimitWaitsChanged((ZONE,), ("example.net",)),
     events_and_actions.WriteEnded(
         WriteOutcome(PLAN, WriteReceipt((RRSET,), None, ("reload failed",)), 0.25)
     ),

@@ -31,7 +31,7 @@ from dnslb.decide.status.alerts.zones import (
 from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.status.zone_view import describe_write_block
+from dnslb.decide.status.zone_view import RATE_LIMIT_BLOCK_TEXT, describe_write_block
 from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
 from dnslb.decide.watchdog.rules import BlockedFailover
 from dnslb.decide.writes.plan_queue import PlanQueue
@@ -180,6 +180,8 @@ class FailoverAlertBuilder:
             return "no instance is known to hold the lease"
         if zone is not None and self.context.now.mono < zone.reads.not_before_mono:
             return "the new leader is waiting for the previous leader's last write to end"
+        if zone is not None and zone.are_updates_rate_limited:
+            return f"the update is {RATE_LIMIT_BLOCK_TEXT}"
         if zone is None or not zone.reads.is_current:
             return "dnslb has not been able to read the zone yet"
         if zone.writes.plans_in_flight:
