@@ -7,7 +7,7 @@ deleting a server's line would turn its name into a DNS lookup, which may well f
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.config.syntax.errors import KeyPath
@@ -45,7 +45,7 @@ class Reference(NamedTuple):
         return self.url.replace(f"{{{self.text}}}", host, 1)
 
 
-def endpoint_reference(entry: object, known_names: Container[str]) -> Reference | None:
+def endpoint_reference(entry: object, known_names: Collection[str]) -> Reference | None:
     """Return the reference that an entry of ``endpoints`` makes, if any."""
     keys = dict(entry) if isinstance(entry, dict) else {}
     url = keys.get("monitor", entry)
@@ -95,7 +95,7 @@ def fallback_items(fallback: object) -> list[object]:
 
 
 def references_in(
-    lb_value: object, known_names: Container[str]
+    lb_value: object, known_names: Collection[str]
 ) -> Iterator[tuple[KeyPath, Reference]]:
     """Yield all references of an entry of ``[lb]`` or ``[discover]``, with their paths in it."""
     for path, entry in listed_endpoints(lb_value):
