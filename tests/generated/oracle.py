@@ -3,11 +3,10 @@
 `expectations.py` says what each name must publish, `write_times.py` by when, and `obstacles.py`
 what excuses a delay. An alert is no excuse. The rules, by the name that a `Violation` has:
 
-- ``withdrawn``, ``published``, ``empty``, ``ipv4``, ``ipv6``, ``foreign``: no write makes DNS
-  worse.
 - ``withdrawn``: no write removes an address that no majority votes down.
 - ``published``: no write adds an address that must stay out.
-- ``empty``, ``ipv4``: no write empties a name or deletes its A record, except as documented.
+- ``empty``, ``ipv4``, ``ipv6``: no write empties a name or deletes its A or AAAA record, except as
+  documented.
 - ``foreign``: no write changes another name.
 - ``stuck``, ``missing``, ``ttl``: DNS converges unless the name has an obstacle.
 
