@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import (
     Capabilities,
@@ -65,6 +66,7 @@ def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
 
 def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critical_alert() -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IPV6))).start_and_withdraw(IPV6)
+    sim.wait(LAST_IPV6_WAIT_S)
     sim.publish(WWW, IPV6, rtype="AAAA")
     sim.wait(50.1)
     assert {"failover-blocked", "held-first-contact"} <= set(sim.alert_kinds())
@@ -177,4 +179,5 @@ def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> N
     assert len(sim.zones_read) <= 75
     assert min(map(sim.zones_read.count, zones)) > 300 / sim.settings.download_interval_s
     sim.vote_all({IPV6: "down"})
+    sim.wait(LAST_IPV6_WAIT_S)
     assert not any(sim.dns(lb.name, "AAAA") for lb in lbs)
