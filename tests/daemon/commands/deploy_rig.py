@@ -18,13 +18,13 @@ from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
 from dnslb.errors import StoreError
-from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command, CommandKind, CommandReply
 from dnslb.model.state.stored_state import StateChange, StoredState
-from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 from dnslb.net.watchable import Watchable
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -47,6 +47,16 @@ def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
     return make_balancer(f"{label}.example.org", *urls, **{"ttl": 5, **policy})
 
 
+def alias(label: str, *targets: str) -> LoadBalancer:
+    """Return a CNAME load balancer, with its targets in the order of their priorities."""
+    name = f"{label}.example.org"
+    endpoints = (
+        cname_endpoint(name, Endpoint(Monitor("tcp", target, 80), target, priority), target)
+        for priority, target in enumerate(targets)
+    )
+    return make_balancer(name, *endpoints, record="CNAME", ttl=30)
+
+
 class DeployRig:
     """A leader whose agent notices a change of ``broken`` only when it is asked to check."""
 
@@ -54,6 +64,8 @@ class DeployRig:
         self._clock = FakeClock()
         self.broken: set[tuple[str, str]] = set()
         """The label of each site that fails, with the address."""
+        self.queued: set[str] = set()
+        """The names whose first checks are still queued at most agents, as after a restart."""
         self.check_duration_s = 0.01
         self.lookups: dict[str, LookupResult[str]] = {}
         self.steered: dict[str, Any] = {}
@@ -94,9 +106,16 @@ class DeployRig:
         """Send the votes, and publish a status in which the name servers follow at once."""
         now = self.sim.now = self._clock.now()
         monitors = self.sim.status.monitors
-        votes = bytes(self._votes.get(monitor, UP) for monitor in monitors.monitors)
+        lbs = self.sim.settings.by_name
+        unknown = {endpoint.monitor for name in self.queued for endpoint in lbs[name].endpoints}
+        votes = bytes(
+            UNKNOWN if m in unknown else self._votes.get(m, UP) for m in monitors.monitors
+        )
         self.sim.feed(ReportArrived(Report("a1", monitors, votes, now.mono, now.wall)))
-        status = self.sim.status
+        views = dict(self.sim.status.loadbalancers)
+        for name in self.queued:
+            views[name] = replace(views[name], awaits_page_checks=True)
+        status = replace(self.sim.status, loadbalancers=views)
         changes = tuple(replace(c, published_wall=c.applied_wall) for c in status.changes)
         zones = {VERIFIED_ZONE.name: replace(VERIFIED_ZONE, confirmed_wall=0.0)}
         self.status.set(replace(status, at=now, changes=changes, zones=zones, steered=self.steered))

@@ -124,3 +124,13 @@ async def test_loss_of_the_lease_interrupts_the_wait(autojump_clock: MockClock) 
         nursery.start_soon(lose_lease)
         with pytest.raises(WaitInterrupted):
             await rig.run("clear", "web1")
+
+
+async def test_name_that_awaits_its_first_majority_counts_as_unchecked(
+    autojump_clock: MockClock,
+) -> None:
+    async with leader(WWW, site("shop")) as rig:
+        rig.queued = {"shop.example.org"}
+        reply = await rig.run("clear", "web1", 3.0)
+    assert reply.ok
+    assert reply.sentences[-2] == "--timeout left no time to check 1 name"

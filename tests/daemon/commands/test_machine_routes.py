@@ -10,15 +10,14 @@ from trio.testing import MockClock
 
 from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.net.dns.name_watcher import LookupResult
-from tests.daemon.commands.deploy_rig import MAIL1, MAIL2, SERVERS, WEB1, WEB2, leader, site
-from tests.decide.selection.test_cname import cname_lb
+from tests.daemon.commands.deploy_rig import MAIL1, MAIL2, SERVERS, WEB1, WEB2, alias, leader, site
 
 WWW = site("www")
 MAIL = site("mail", MAIL1, MAIL2, ttl=300)
 REDUCED_MAIL = site("mail", MAIL2, ttl=300)
 WITHOUT_MAIL1 = {address: server for address, server in SERVERS.items() if address != MAIL1}
 HOST1, HOST2 = "web1.example.net.", "web2.example.net."
-APP = cname_lb({HOST1: 0, HOST2: 1}, "app.example.org", ttl=30)
+APP = alias("app", HOST1, HOST2)
 LOOKUPS = {HOST1: LookupResult((WEB1,)), HOST2: LookupResult((WEB2,))}
 STILL_CACHED = "resolvers may cache the address for another"
 
@@ -96,6 +95,18 @@ async def test_released_name_with_another_address_of_the_server_fails_the_wait(
     assert f"{MAIL1} is still in DNS for {MAIL.name}" in reply.sentences[-1]
 
 
+async def test_timeout_names_the_other_record_that_is_still_in_dns(
+    autojump_clock: MockClock,
+) -> None:
+    async with leader(WWW, MAIL) as rig:
+        assert (await rig.run("drain", "web1", lb=WWW.name)).ok
+        rig.sim.holds_writes = True
+        rig.load(WWW, REDUCED_MAIL, servers=WITHOUT_MAIL1)
+        reply = await rig.run("drain", "web1", 5.0)
+    assert not reply.ok
+    assert f"{MAIL1} may lead to web1, and is still in DNS for {MAIL.name}" in reply.sentences
+
+
 async def test_fallback_on_the_server_counts_while_it_is_published(
     autojump_clock: MockClock,
 ) -> None:
@@ -167,7 +178,7 @@ async def test_managed_target_is_followed_through_its_own_records(
     autojump_clock: MockClock, target: str
 ) -> None:
     steered = SteeredName("cdn.example.org", (Pool(WWW.name),))
-    async with leader(WWW, cname_lb({target: 0}, APP.name)) as rig:
+    async with leader(WWW, alias("app", target)) as rig:
         rig.steered = {steered.name: SteeredView(steered, "verified", "", 0)}
         aliases = (WWW.name,) if target == HOST1 else ()
         rig.lookups = {target: LookupResult((WEB1, WEB2), aliases=aliases)}
