@@ -7,12 +7,11 @@ import subprocess
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from dnslb import __version__
-from tests.patience import WAIT_TIMEOUT_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemon.names_file import WEB, declare_names
 from tests.system.harness import DaemonHarness
 from tests.system.kubernetes.harness import Fleet
@@ -25,14 +24,19 @@ from tests.system.upgrades.releases import (
     Release,
     extract_release,
 )
+from tests.system.upgrades.steps import (
+    CtlRunner,
+    ips_from_octets,
+    restart_member,
+    run_ctl_with_retries,
+    stable_override_fields,
+)
 
 pytestmark = pytest.mark.slow
 
 WWW = "www.example.org"
-USAGE_EXIT_CODE = 2
 RELEASE_WITHOUT_SITES = "0.1.0"
 RELEASE_WITHOUT_DISCOVERED_NAMES = "0.4.0"
-CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
@@ -47,27 +51,6 @@ def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.configure()
     yield harness
     harness.close()
-
-
-def run_ctl_with_retries(ctl: CtlRunner, *argv: str) -> None:
-    """Run a command, retrying while there is no lease or the members are still connecting."""
-    for has_time_left in poll_attempts():
-        if (result := ctl(*argv)).returncode == 0:
-            return
-        assert result.returncode != USAGE_EXIT_CODE, result.stderr
-        assert has_time_left, result.stderr
-
-
-def stable_override_fields(overrides: Any) -> set[tuple[object, ...]]:
-    """Return what every release must keep of each override."""
-    return {
-        tuple(override[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
-        for override in overrides
-    }
-
-
-def ips_from_octets(*last_octets: int) -> set[str]:
-    return {f"192.0.2.{octet}" for octet in last_octets}
 
 
 @pytest.mark.parametrize(
@@ -180,23 +163,6 @@ def test_site_drain_and_force_down_survive_an_upgrade_and_a_rollback_to_the_prev
     for subject, octets in (("192.0.2.2", "246"), ("site:fra", "1246"), ("192.0.2.3", "12346")):
         run_ctl_with_retries(daemon_harness.ctl, "clear", subject)
         daemon_harness.wait_octets(*octets)
-
-
-def restart_member(cluster: Cluster, name: str, target_release: Release | None) -> None:
-    """Restart a member with another release; all members must then have the same overrides."""
-    old_overrides = stable_override_fields(cluster.ctl_json(cluster.leader(), "overrides"))
-    assert old_overrides
-    assert cluster.stop(name) == 0
-    cluster[name].release = target_release
-    cluster.start(name)
-    cluster.wait_ready(name)
-    cluster.wait(lambda: cluster.status(name)["leader"] is not None)
-    for member in cluster.hosts_by_name:
-        cluster.wait(
-            lambda member=member: (
-                stable_override_fields(cluster.ctl_json(member, "overrides")) == old_overrides
-            )
-        )
 
 
 @pytest.mark.long

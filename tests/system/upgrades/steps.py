@@ -1,0 +1,54 @@
+"""The steps and comparisons that the tests of upgrades and rollbacks share."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable
+from typing import Any
+
+from tests.patience import poll_attempts
+from tests.system.raft.harness import Cluster
+from tests.system.upgrades.releases import (
+    Release,
+)
+
+USAGE_EXIT_CODE = 2
+CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
+
+
+def run_ctl_with_retries(ctl: CtlRunner, *argv: str) -> None:
+    """Run a command, retrying while there is no lease or the members are still connecting."""
+    for has_time_left in poll_attempts():
+        if (result := ctl(*argv)).returncode == 0:
+            return
+        assert result.returncode != USAGE_EXIT_CODE, result.stderr
+        assert has_time_left, result.stderr
+
+
+def stable_override_fields(overrides: Any) -> set[tuple[object, ...]]:
+    """Return what every release must keep of each override."""
+    return {
+        tuple(override[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
+        for override in overrides
+    }
+
+
+def ips_from_octets(*last_octets: int) -> set[str]:
+    return {f"192.0.2.{octet}" for octet in last_octets}
+
+
+def restart_member(cluster: Cluster, name: str, target_release: Release | None) -> None:
+    """Restart a member with another release; all members must then have the same overrides."""
+    old_overrides = stable_override_fields(cluster.ctl_json(cluster.leader(), "overrides"))
+    assert old_overrides
+    assert cluster.stop(name) == 0
+    cluster[name].release = target_release
+    cluster.start(name)
+    cluster.wait_ready(name)
+    cluster.wait(lambda: cluster.status(name)["leader"] is not None)
+    for member in cluster.hosts_by_name:
+        cluster.wait(
+            lambda member=member: (
+                stable_override_fields(cluster.ctl_json(member, "overrides")) == old_overrides
+            )
+        )
