@@ -292,8 +292,8 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
         "history": vote_lookup.recent_results.levels(vote_lookup.index_of(view)).combined_levels,
         "settles_at": time_or_none(view.settles_wall),
     }
-    if view.asks:
-        message["asks"] = view.asks
+    if view.request_url:
+        message["asks"] = view.request_url
     if view.omission_reason:
         message["omission"] = view.omission_reason
     if view.server_name:

@@ -154,7 +154,7 @@ _SITE_DRAIN = Override("", "site:fra", "drain", "power", "kim", NOW_WALL - 90_00
 _FORCE_UP_OVERRIDE = Override(
     "", "tcp://192.0.2.7:80", "force-up", "it lies", "lee", NOW_WALL - 60, NOW_WALL + 60
 )
-_AUTO_DETECTED_ENDPOINT = ep("tcp://192.0.2.8:80", asks="https://www.example.org/")
+_AUTO_DETECTED_ENDPOINT = ep("tcp://192.0.2.8:80", request_url="https://www.example.org/")
 _LBS_WITH_SITES = tuple(
     make_lb_view(
         f"{name}.example.org",

@@ -434,7 +434,7 @@ def is_settled(status: Status) -> bool:
         return False
     degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
     return status.gate is None and not any(
-        (e.verdict.state == "up" and e.counts_as != "living" and e.override is None)
+        (e.verdict.state == "up" and not e.counts_as_healthy and e.override is None)
         or (
             (lb.sources or is_page_check(e.endpoint.monitor))
             and not (e.verdict.ups or e.verdict.downs)

@@ -64,7 +64,7 @@ def _body_lines(change: Change, server_by_address: Mapping[str, str]) -> Iterato
 def unhealthy_lines(status: Status, *, should_fold: bool) -> Iterator[str]:
     """Yield the unhealthy endpoints with the reason for each."""
     lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
-    pairs = [(lb.name, view) for lb in lbs for view in lb.endpoints if view.counts_as != "living"]
+    pairs = [(lb.name, view) for lb in lbs for view in lb.endpoints if not view.counts_as_healthy]
     groups = [[pair] for pair in pairs]
     if should_fold:
         by_cause = group_by(pairs, lambda pair: (pair[1].endpoint.address, pair[1].reason))

@@ -63,7 +63,7 @@ class DrainedServer(ProberHarness):
                 override=drain,
                 published=False,
                 monitors=(page, PORT),
-                asks=f"http://{name}/",
+                request_url=f"http://{name}/",
                 settles_wall=self.down_after_ends_wall if vote == DOWN else None,
             )
             lb_views[name] = make_lb_view(name, view)

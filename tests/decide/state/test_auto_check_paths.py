@@ -60,7 +60,7 @@ def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> Non
     assert sim.dns(WWW) == (IP_A, IP_B)
     report_statuses(sim, {IP_A: ("200", "405"), IP_B: ("200", "502")})
     assert sim.dns(WWW) == (IP_A,)
-    request_urls = [view.asks for view in sim.status.loadbalancers[WWW].endpoints]
+    request_urls = [view.request_url for view in sim.status.loadbalancers[WWW].endpoints]
     assert request_urls == [f"https://{WWW}/", f"https://{WWW}/api/x"]
     assert sim.status.loadbalancers[WWW].endpoints[1].reason.startswith("OPTIONS request: ")
 

@@ -74,13 +74,11 @@ def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> Non
     def endpoint_states() -> list[tuple[str, str, str]]:
         lb_view = sim.status.loadbalancers[WWW]
         healthy_views = [
-            endpoint_view
-            for endpoint_view in lb_view.endpoints
-            if endpoint_view.counts_as == "living"
+            endpoint_view for endpoint_view in lb_view.endpoints if endpoint_view.counts_as_healthy
         ]
         assert (lb_view.healthy_count, lb_view.total) == (len(healthy_views), 2)
         return [
-            (endpoint_view.endpoint.address, endpoint_view.asks, endpoint_view.verdict.state)
+            (endpoint_view.endpoint.address, endpoint_view.request_url, endpoint_view.verdict.state)
             for endpoint_view in lb_view.endpoints
         ]
 
