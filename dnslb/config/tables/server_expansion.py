@@ -6,6 +6,8 @@ changes no check id, record or drain.
 
 from __future__ import annotations
 
+import re
+import string
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -31,6 +33,8 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.grouping import group_pairs
 from dnslb.model.typo_hints import typo_hint
 
+_BRACE_IN_HOST_RE = re.compile(r"\w+://[^/?#@{}]*[{}][^/?#@]*(?:/.*)?")
+_HOST_WITH_PORT_OR_PATH_RE = re.compile(r"\{?([\w-]+(?:\.ipv[46])?)\}?(:\d+|(?::\d+)?/[\w./-]*)")
 _LINES_SHOWN_MAX = 50
 _TYPO_HINTS_MAX = 5
 """How many unknown names get a suggestion, which takes a comparison with every known name."""
@@ -96,6 +100,7 @@ class ServerExpander:
             with self.problems.recording_errors(origin, position):
                 if reference is None:
                     self._reject_misplaced_name(value)
+                    self._reject_malformed_reference(value)
                     new_items = [_Item(value, origin, position)]
                 elif is_cname:
                     raise InvalidValue(
@@ -206,13 +211,34 @@ class ServerExpander:
                 "in [servers], and list the server here"
             )
 
+    def _reject_malformed_reference(self, value: object) -> None:
+        """Raise `InvalidValue` with the correct form if an endpoint is almost a reference."""
+        text = value.get("monitor") if isinstance(value, dict) else value
+        if not isinstance(text, str):
+            return
+        if _BRACE_IN_HOST_RE.fullmatch(text):
+            raise InvalidValue(
+                "to refer to a server or group, the whole host must be one name in braces, as in "
+                "tcp://{NAME}:443 or tcp://{NAME.ipv6}:443"
+            )
+        if text.lower() in self.groups.names:
+            raise InvalidValue(self._describe_unknown_name(text))
+        match = _HOST_WITH_PORT_OR_PATH_RE.fullmatch(text)
+        if match and Reference(match[1]).name in self.groups.names:
+            raise InvalidValue(
+                f"a port or path needs a URL, such as http://{{{match[1]}}}{match[2]}"
+            )
+
     def _is_known_name(self, value: object) -> bool:
         return isinstance(value, str) and value.strip("{}") in self.groups.names
 
     def _describe_unknown_name(self, name: str, lines_note: str = "") -> str:
         text = f"[servers] has no server or group {name}{lines_note}"
         if len(self._errors_by_unknown_name) < _TYPO_HINTS_MAX:
-            text += typo_hint(name, self.groups.names)
+            # A missing web3 was probably retired, and web or web2 would publish other machines.
+            stem = name.rstrip(string.digits)
+            candidates = [n for n in self.groups.names if n.rstrip(string.digits) != stem]
+            text += typo_hint(name, candidates)
         return text
 
     def _unknown_name_error(self, name: str, document: TomlDocument) -> Problem:

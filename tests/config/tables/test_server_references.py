@@ -93,6 +93,12 @@ web2 = [{ address = { inside = "10.0.0.2", outside = "2001:db8::2" } }]
         ('["web", { address = "web2", priority = 1 }]', "web2 is listed twice"),
         ('["ssh://{web1}", "ssh://{web}"]', "web1 is listed twice"),
         ('["smtp://{Web1}"]', "no server or group Web1; did you mean web1?"),
+        ('["Web1"]', "no server or group Web1; did you mean web1?"),
+        ('["web1:8080"]', "http://{web1}:8080"),
+        ('["{web.ipv4}/ready"]', "http://{web.ipv4}/ready"),
+        ('["smtp://{web1}.ipv4:25"]', "the whole host must be one name in braces"),
+        ('["smtp://{web1,web2}"]', "the whole host must be one name in braces"),
+        ('[{ monitor = "smtp://[{web1.ipv6}]:25" }]', "the whole host must be one name in braces"),
         ('["tcp://{web}"]', "write tcp://{web}:PORT"),
         ('["tcp://{web}:99999"]', "port"),
         ('["smtp://web1"]', "write {web1} for the server"),
@@ -131,6 +137,15 @@ def test_deleted_or_broken_server_is_one_error_and_freezes_its_names(loader, lin
     config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
     assert len(config.lb_errors) == 1
     assert [message in lb.fault for lb in config.loadbalancers] == [True, False, True, True]
+
+
+def test_error_for_a_retired_server_suggests_neither_its_group_nor_a_sibling(loader):
+    (problem,) = loader.problems(file_with('["web3"]'))
+    assert problem.endswith("has no server or group web3")
+
+
+def test_braces_outside_the_host_are_not_a_reference(loader):
+    assert not loader.problems(file_with('["exec://192.0.2.1:25/bin/true {host}"]'))
 
 
 def test_name_in_braces_is_an_error_without_any_server(loader):
@@ -191,3 +206,8 @@ def test_groups_in_fallbacks_are_limited(loader, monkeypatch):
     monkeypatch.setattr(endpoint_limit, "ENDPOINTS_MAX", 3)
     problems = loader.problems(file_with('{ endpoints = ["mx"], fallback = ["{web}"] }'))
     assert problems == ["more than 3 fallback addresses are configured"]
+
+
+def test_ipv6_address_that_starts_with_a_server_name_is_an_address(loader):
+    config = loader.load(file_with('["fd00:1::1"]', f'{SERVERS}fd00 = ["192.0.2.9"]\n'))
+    assert config.loadbalancers[0].addresses == ("fd00:1::1",)
