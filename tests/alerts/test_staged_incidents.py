@@ -826,6 +826,14 @@ def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, 
     assert message.startswith("resolved")
 
 
+@pytest.mark.slow
+def test_failed_site_with_most_of_the_servers_is_one_warning():
+    endpoints = site_endpoint("fra", A), site_endpoint("fra", B), site_endpoint("ams", IP_C)
+    notifier = NotifyingController(make_balancer(WWW, *endpoints), make_balancer(API, *endpoints))
+    notifier.sim.vote_all({A: "down", B: "down"})
+    assert len(notifier.collect_incidents(90)) == 1
+
+
 def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     sim = NotifyingController(make_balancer(WWW, A)).sim
     assert unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())

@@ -230,8 +230,13 @@ def test_status_counts_endpoints_per_site_and_a_down_site_raises_one_alert() -> 
     ]
     vote_down(sim, FRA_ENDPOINTS[:2])
     assert [(s.name, *s.counts) for s in sim.status.sites][1] == ("fra", 4, 0, 4, 0)
-    outage_alert, alert = [alert for alert in sim.status.attention if alert.severity == "warning"]
-    assert (alert.kind, alert.subject, alert.part_of) == ("site-down", "fra", outage_alert.subject)
+    outage_alert, *parts = [alert for alert in sim.status.attention if alert.severity == "warning"]
+    assert {alert.key for alert in parts} == {
+        ("site-down", "fra"),
+        ("degraded", WWW),
+        ("degraded", API),
+    }
+    assert {alert.part_of for alert in parts} == {outage_alert.subject}
 
     sim.settings = settings(lbs[0])
     sim.feed(SettingsChanged(sim.settings))
