@@ -173,7 +173,7 @@ def hung_application(site, observer, views):
     primary = site.servers[0]
     primary.hang()
     site.wait(lambda: not any(is_published(site, address) for address in primary.addresses))
-    assert any("presumed down" in site.ctl("why", name) for name in site.names)
+    assert any("presumed down" in site.ctl("why", name).lower() for name in site.names)
     observer.wait_until_clients_work()
     views.assert_agreement(primary)
     primary.end_hang()
