@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
@@ -18,6 +18,8 @@ from tests.system.reference.web_server import WebServer
 
 SETTLE_TIMEOUT_S = 240
 """After a restart, an incident resolves no sooner than two minutes later."""
+LISTED_NAMES_MAX = 20
+"""The status lists no more unhealthy names, so from this number on, their counts are compared."""
 DOWN_EVENT_PREFIXES = ("down", "health check failed", "presumed down")
 SEVERITIES = ("critical", "warning")
 Answer = tuple[str, object]
@@ -92,7 +94,11 @@ class Views:
     def _read_status(self, member: MemberHost) -> Iterator[Answer]:
         status = self._site.status(member)
         assert status is not None, f"{member.name} does not respond"
-        yield "unhealthy names", {lb["name"]: lb["state"] for lb in status["troubled"]}
+        if len(status["troubled"]) < LISTED_NAMES_MAX:
+            yield "unhealthy names", {lb["name"]: lb["state"] for lb in status["troubled"]}
+        else:
+            counts = {s: status["loadbalancers"][s] for s in ("degraded", "down", "unknown")}
+            yield "unhealthy names", Counter(counts)
         yield f"alerts of {member.name}", _kinds_and_severities(status["attention"])
         if len(self._site.members) > 1:
             # The leader does not relay the consequences of another alert.
@@ -148,7 +154,11 @@ class Views:
         yield "server states", {row["server"]: row["state"] for row in self._query("Servers")}
         yield "names in DNS", {row["server"]: row["value"] for row in self._query("Servers", "B")}
         names = self._query("Names that are not healthy")
-        yield "unhealthy names", {row["lb"]: row["state"] for row in names}
+        state_by_name = {row["lb"]: row["state"] for row in names}
+        if len(state_by_name) < LISTED_NAMES_MAX:
+            yield "unhealthy names", state_by_name
+        else:
+            yield "unhealthy names", Counter(state_by_name.values())
         incidents = [row for row in self._query("Open incidents") if row["severity"] != "none"]
         yield "open incidents", {row.get("id") for row in incidents}
         yield "worst severity", _worst({row["severity"] for row in incidents})
