@@ -209,3 +209,45 @@ async def test_server_that_would_end_an_outage_must_not_stop(
         assert reply.ok == is_confirmed
         assert "do not stop" in reply.sentences[-1]
         assert (await rig.advice()).startswith("do not stop: it is needed to end the outage of www")
+
+
+@pytest.mark.parametrize("target", [f"{WWW.name}.", "cdn.example.org."], ids=["managed", "steered"])
+async def test_server_must_not_stop_if_its_drain_takes_down_a_cname(
+    autojump_clock: MockClock, target: str
+) -> None:
+    async def fail_on_remaining_server() -> None:
+        await trio.sleep(WWW.policy.ttl + 7)  # The agent's own cache, and two checks.
+        await rig.fail("", target)
+
+    steered = SteeredName("cdn.example.org", (Pool(WWW.name),))
+    async with leader(WWW, alias("app", target)) as rig, trio.open_nursery() as nursery:
+        rig.steered = {steered.name: SteeredView(steered, "verified", "", 0)}
+        nursery.start_soon(fail_on_remaining_server)
+        reply = await rig.run("drain", "web1")
+        assert not reply.ok
+        assert reply.sentences[-1].startswith(f"do not stop web1: {APP.name} went down")
+        assert (await rig.advice()).startswith(f"do not stop: {APP.name} went down")
+
+
+async def test_cname_that_was_already_down_is_a_doubt_and_does_not_stop_a_deploy(
+    autojump_clock: MockClock,
+) -> None:
+    async with leader(WWW, alias("app", f"{WWW.name}.")) as rig:
+        await rig.fail("", f"{WWW.name}.")
+        await trio.sleep(1)
+        reply = await rig.run("drain", "web1")
+    assert reply.ok
+    assert reply.sentences[-1].endswith(f"but {APP.name} is down, and may work only on this server")
+
+
+@pytest.mark.parametrize(
+    "targets", [(f"{WWW.name}.", HOST2), (HOST2,)], ids=["has a standby", "unrelated"]
+)
+async def test_failed_target_of_a_cname_that_does_not_need_the_server_is_ignored(
+    autojump_clock: MockClock, targets: tuple[str, ...]
+) -> None:
+    async with leader(WWW, alias("app", *targets)) as rig:
+        rig.lookups = LOOKUPS
+        await rig.run("drain", "web1")
+        await rig.fail("", targets[0])
+        assert await rig.advice() == "safe to stop"
