@@ -51,12 +51,13 @@ class HostingSim(ScheduleSim):
         *,
         name_count: int = 300,
         interval_s: float = 320.0,
+        ipv6_addresses: tuple[str, ...] = (),
         **settings: object,
     ) -> None:
         servers = [
             template_endpoint(f"s{n}.example.org", address, "/", interval_s=interval_s, **settings)
             for n in range(name_count)
-            for address in (A, B)
+            for address in (A, B, *ipv6_addresses)
         ]
         if check is None:
             checks = checks_before_detection(servers)

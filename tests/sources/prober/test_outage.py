@@ -147,3 +147,48 @@ def test_retries_do_not_displace_the_sample_while_cpu_is_short() -> None:
             break
     assert sim.schedule.throttle.is_active
     assert presumed(sim)
+
+
+def dual_stack_site() -> tuple[HostingSim, list[Monitor], list[Monitor]]:
+    """Return a simulation, and the IPv4 and IPv6 pages of one of its names."""
+    sim = HostingSim(name_count=12, ipv6_addresses=("2001:db8::1", "2001:db8::2")).run(5)
+    name = sim.pages_by_due_time()[-1].host_header
+    pages = [monitor for monitor in sim.schedule.probes if monitor.host_header == name]
+    assert sim.reported(pages) == {UP}
+    return sim, [p for p in pages if ":" not in p.host], [p for p in pages if ":" in p.host]
+
+
+def test_site_that_fails_on_all_ipv6_addresses_is_checked_over_ipv4() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv4_pages + ipv6_pages)
+    sim.recheck(ipv6_pages[:1])
+    assert sim.run(2).reported(ipv4_pages + ipv6_pages) == {DOWN}
+
+
+def test_site_that_keeps_an_ipv6_address_gets_no_extra_ipv4_checks() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv6_pages[:1])
+    sim.recheck(ipv6_pages[:1])
+    assert sim.run(2).reported(ipv6_pages) == {UP, DOWN}
+    assert sim.request_count(ipv4_pages) == 0
+
+
+def test_site_that_recovers_over_ipv4_is_checked_over_ipv6() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv4_pages + ipv6_pages)
+    sim.recheck(ipv4_pages + ipv6_pages)
+    assert sim.run(13).reported(ipv6_pages) == {DOWN}
+    sim.faults = {}
+    sim.recheck(ipv4_pages[:1])
+    sim.run(1)
+    assert {sim.schedule.probes[page].vote.value for page in ipv6_pages} == {UP}
+
+
+def test_failed_pages_do_not_wait_for_the_sweep_after_a_database_restart() -> None:
+    sim = HostingSim(name_count=40, interval_s=40.0).run(11)
+    sim.fail(sim.pages + sim.other_pages)
+    sim.recheck(sim.pages[:7])
+    assert sim.run(1.5).reported(sim.pages[:7]) == {DOWN}
+    sim.faults = {}
+    assert sim.run(1.5).request_count(sim.pages[:7]) >= 7
+    assert {sim.schedule.probes[page].vote.value for page in sim.pages[:3]} == {UP}

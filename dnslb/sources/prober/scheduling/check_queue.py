@@ -12,6 +12,9 @@ that is released holds one of `QUEUE_SLOTS` until its result is confirmed. Pages
 6. first checks of infrequent pages;
 7. the pages of 3 to 5 that have timed out, since each may hold a slot for a long time.
 
+After a page has passed, the retries precede 3. The outage may be over, and waiting for its sweep
+would keep them down for long enough to send an alert.
+
 The slots protect a server that responds slowly. If it hangs instead, they would delay its
 withdrawal by minutes, so first checks and urgent rechecks then need no free slot.
 """
@@ -72,6 +75,8 @@ class CheckQueue:
         """The pages that hold a slot."""
         self.is_hanging = False
         """Whether enough released pages to fill the slots were overdue at the last `release`."""
+        self.has_last_check_passed = False
+        """Whether the latest result of any of the server's pages was a pass. The caller sets it."""
         self._should_yield = should_yield
         self._frequent_first_checks = FirstChecks(postponement)
         self._infrequent_first_checks = FirstChecks(postponement)
@@ -182,6 +187,8 @@ class CheckQueue:
             return None
         is_yielding = now < self._released_at + YIELDING_GAP_S and self._should_yield()
         lanes = self._sweep_lanes if is_yielding else self._routine_lanes
+        if self.has_last_check_passed and not is_yielding:
+            lanes = (self._retries, *lanes)
         heads = [next(iter(lane)) for lane in lanes if lane and has_free_slot]
         page = (
             next(iter(self._urgent), None)
