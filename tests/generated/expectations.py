@@ -424,7 +424,9 @@ class ExpectationModel:
             enough_usable_from = _nth_earliest(bounds.required_from.values(), name.min_published)
         enough_usable_from = max(enough_usable_from, self._all_down_until.get(name.fqdn, LONG_AGO))
         bounds.replaceable_from = enough_usable_from
-        bounds.ipv4_replaceable_from = ipv4_replaced_from(balancer, bounds.required_from)
+        bounds.ipv4_replaceable_from = max(
+            ipv4_replaced_from(balancer, bounds.required_from), _ipv6_only_from(balancer)
+        )
         for entry in entries:
             record_value = entry.value
             start_time = max(unusable_from_by_value[record_value], enough_usable_from)
@@ -463,6 +465,15 @@ class ExpectationModel:
             bounds.required_from = {FALLBACK_ADDRESS: down_from}
 
 
+def _ipv6_only_from(balancer: Balancer) -> float:
+    """Return when dnslb sees that a name's last IPv4 address was removed; else `LONG_AGO`."""
+    ipv4_entries = [entry for entry in balancer.entries_by_server.values() if entry.is_ipv4]
+    if not ipv4_entries or any(entry.is_listed for entry in ipv4_entries):
+        return LONG_AGO
+    removed_at = max(entry.listing_changed_at for entry in ipv4_entries)
+    return removed_at + SOURCE_LAG_S.get(balancer.name.source, 1)
+
+
 def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
     """Let failed and removed IPv4 addresses stay while the A record needs them."""
     if balancer.name.when_all_down == "none" or bounds.ipv4_replaceable_from == LONG_AGO:
@@ -471,6 +482,7 @@ def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
         if entry.is_ipv4:
             priority = entry.priority if entry.is_listed else None
             kept_until = ipv4_replaced_from(balancer, bounds.required_from, priority)
+            kept_until = max(kept_until, _ipv6_only_from(balancer))
             if entry.override_kind in ("drain", "force-down"):
                 kept_until = min(kept_until, entry.override_changed_at + 1)
             bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)

@@ -14,6 +14,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     WriteEnded,
 )
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.decide.zones.quarantine import OVERDUE_S, RefusalQuarantine
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
@@ -224,6 +225,7 @@ def test_rrset_is_deleted_although_the_set_of_its_names_other_rrset_fails() -> N
     sim.denylist, sim.failure = [IP_C], SET_COMMAND_FAILURE
     sim.configure(make_balancer(WWW, IP_A, IP_C, IPV6))
     sim.vote_all({IPV6: "down"})
+    sim.wait(LAST_IPV6_WAIT_S)
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_A,), ())
 
 
