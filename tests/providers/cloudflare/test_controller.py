@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
+from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import ProviderConflict
 from dnslb.model.dns.records import Failure, WriteOutcome
@@ -76,6 +77,7 @@ async def test_attributes_survive_a_withdrawal_and_a_restart(
     old_fields_by_content = cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS)
     for address in failed_addresses:
         await harness.vote(address, "down")
+    await harness.wait(round(LAST_IPV6_WAIT_S))
     assert cloudflare_api.fields_at(WWW).keys() == old_fields_by_content.keys() - failed_addresses
     await restart_controller(provider_harness, harness)
     assert cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
@@ -137,6 +139,7 @@ async def test_proxied_key_applies_only_to_a_name_without_records(
     await harness.assert_no_more_writes(write_count=len(harness.write_times))
 
 
+@pytest.mark.slow
 async def test_proxy_that_the_operator_turns_off_stays_off(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
@@ -150,6 +153,7 @@ async def test_proxy_that_the_operator_turns_off_stays_off(
     assert cloudflare_api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
 
 
+@pytest.mark.slow
 async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
@@ -209,6 +213,7 @@ async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
     assert cloudflare_api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
 
 
+@pytest.mark.slow
 async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
