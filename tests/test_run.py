@@ -193,6 +193,7 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
     assert "--durations=15" in result.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old_policy", [None, "#!/bin/sh\nexit 0\n"])
 def test_no_service_is_started_or_enabled_and_existing_ones_stay(
     machine: FakeMachine, checkout: Path, old_policy: str | None
@@ -231,6 +232,7 @@ def test_only_resume_keeps_the_list_of_passed_tests(machine: FakeMachine, checko
         assert passed_tests.read_text() == expected
 
 
+@pytest.mark.slow
 def test_service_that_needs_an_upgrade_does_not_block_the_others(
     machine: FakeMachine, checkout: Path
 ) -> None:
@@ -270,6 +272,7 @@ def test_last_line_says_what_was_skipped_and_how_to_run_it(
     assert result.stdout.endswith(f"{ending}\n")
 
 
+@pytest.mark.slow
 def test_failure_without_the_optional_programs_fails_the_run(
     machine: FakeMachine, checkout: Path
 ) -> None:
@@ -288,6 +291,7 @@ def test_failure_without_the_optional_programs_fails_the_run(
     assert "FAILED: pytest without the optional programs\n" in result.stdout
 
 
+@pytest.mark.slow
 def test_long_run_plays_the_ordinary_days_after_the_other_tests(
     machine: FakeMachine, checkout: Path
 ) -> None:

@@ -133,6 +133,7 @@ async def endpoint() -> AsyncIterator[Endpoint]:
         await server.close()
 
 
+@pytest.mark.slow
 async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: trio.Nursery) -> None:
     """In the rich format: the configured interval is used, IPv6 works, and changes are reported."""
     receiver = pipeline.make_receiver()
@@ -172,6 +173,7 @@ async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: tr
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("upstream_mode", ["first", "all"])
 async def test_what_another_agent_sees_fail_is_checked_at_once(
     upstream_mode: str, pipeline: AgentPipeline, nursery: trio.Nursery
@@ -198,6 +200,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
@@ -222,6 +225,7 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
@@ -247,6 +251,7 @@ async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_go_healthd_receives_reports_in_legacy_format(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
@@ -290,6 +295,7 @@ async def test_go_healthd_receives_reports_in_legacy_format(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_second_upstream_takes_over_while_the_first_fails(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
@@ -309,6 +315,7 @@ async def test_second_upstream_takes_over_while_the_first_fails(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_mode_all_reports_to_every_upstream(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
@@ -335,6 +342,7 @@ async def test_mode_all_reports_to_every_upstream(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_mode_all_reports_to_every_address_of_a_host(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:

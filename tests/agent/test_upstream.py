@@ -134,6 +134,7 @@ async def test_a_proxy_in_the_environment_is_not_used(
     await upstream_factory.aclose()
 
 
+@pytest.mark.slow
 async def test_renewed_client_certificate_is_used_for_later_requests(
     upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
@@ -164,6 +165,7 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 # --------------------------------------------------------------------- connections that were idle
 
 
+@pytest.mark.slow
 async def test_connection_closed_while_idle_is_not_a_failure(
     upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:

@@ -62,6 +62,7 @@ def count_pages(sim: ControllerSim, log: IncidentLog) -> int:
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("server", "address", "further_pages"),
     [
@@ -84,6 +85,7 @@ def test_further_lagging_zone_pages_only_for_another_server_or_name_server(
     assert len(alerts_of(sim, "failover-blocked")) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "zone_count", "is_named"), [("bind", 3, True), ("bind", 2, False), ("exec", 3, False)]
 )
@@ -110,6 +112,7 @@ def keep_first_name(sim: ControllerSim) -> None:
     sim.feed(SettingsChanged(replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])))
 
 
+@pytest.mark.slow
 def test_errors_in_zones_with_only_released_names_are_warnings_until_the_release() -> None:
     sim = customers(*ZONES)
     keep_first_name(sim)

@@ -27,6 +27,7 @@ def seconds_until_resolved(incident):
     pytest.fail("the incident never resolves")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "evidence_s"),
     [

@@ -81,6 +81,7 @@ def site_endpoint(site, address):
     return replace(make_endpoint(f"tcp://{address}:80"), site=site)
 
 
+@pytest.mark.slow
 def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     notifier = NotifyingController(
         make_balancer(WWW, A), make_balancer(API, B), make_balancer("shop.example.org", IP_C, IP_D)
@@ -95,6 +96,7 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("vote", ["up", "down"])
 def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
@@ -106,6 +108,7 @@ def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.slow
 def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     notifier = NotifyingController(
         make_balancer(API, site_endpoint("fra", A)),
@@ -133,6 +136,7 @@ def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
@@ -154,6 +158,7 @@ def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.slow
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier = NotifyingController(
         make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
@@ -266,6 +271,7 @@ def test_leader_that_lacks_a_name_keeps_its_outage_open_until_it_is_released(new
     assert f"resolved outage ({WWW})" in notifier.collect_incidents(RESOLVE_S + 10)
 
 
+@pytest.mark.slow
 def test_unknown_health_of_another_name_pages_during_an_outage():
     shop = make_balancer("shop.example.org", IP_C, IP_D)
     notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B), shop)
@@ -275,6 +281,7 @@ def test_unknown_health_of_another_name_pages_during_an_outage():
     assert notifier.collect_incidents(2 * RESOLVE_S) == [f"firing failover blocked ({API})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("healthy_count", "outage"), [(0, ("all-down", WWW)), (1, None)])
 def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_count, outage):
     notifier = NotifyingController(make_balancer(WWW, A))
@@ -287,6 +294,7 @@ def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_coun
     assert problems["failover-blocked", WWW].continues == ((outage,) if outage else ())
 
 
+@pytest.mark.slow
 def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title():
     notifier = NotifyingController(make_balancer(WWW, A))
     notifier.sim.vote_all({A: "down"})
@@ -349,6 +357,7 @@ def test_restored_alert_does_not_wait_for_an_address_that_has_never_failed(kind)
     assert not unresolved_reason(sim.status, AlertKey(kind, WWW), frozenset())
 
 
+@pytest.mark.slow
 def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.refuse_writes(Failure("refused", "HTTP 403"))
@@ -360,6 +369,7 @@ def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     assert ("failover-blocked", WWW, "critical") in incident.problems
 
 
+@pytest.mark.slow
 def test_unknown_health_continues_an_outage_despite_a_failed_write():
     notifier = NotifyingController(make_balancer(WWW, A, B, when_all_down="none"))
     notifier.sim.refuse_writes(Failure("temporary", "HTTP 500"))
@@ -370,6 +380,7 @@ def test_unknown_health_continues_an_outage_despite_a_failed_write():
     assert "failover-blocked" in notifier.sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -383,6 +394,7 @@ def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
     assert served_dns_message(sim.status)["dead_in_dns"]["addresses"] == 1
 
 
+@pytest.mark.slow
 def test_log_does_not_resolve_a_blocked_failover_that_is_left_to_the_leader():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -395,6 +407,7 @@ def test_log_does_not_resolve_a_blocked_failover_that_is_left_to_the_leader():
     assert still_true_reason(alert, {}, sim.status) is None
 
 
+@pytest.mark.slow
 def test_delayed_page_does_not_report_the_cause_of_another_incident():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -455,6 +468,7 @@ def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():
     assert incident.has_worsened
 
 
+@pytest.mark.slow
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
     held_lb = make_balancer(API, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(held_lb, make_balancer(WWW, A), guard=GuardSettings(1.0))
@@ -462,6 +476,7 @@ def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
     assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.slow
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
     held_lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(
@@ -513,6 +528,7 @@ def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monke
     assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
+@pytest.mark.slow
 def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
     assert notifier.watch(10) == []
@@ -546,6 +562,7 @@ def test_many_failovers_share_one_message():
     assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
 
 
+@pytest.mark.slow
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     leader = notifier.sim
@@ -586,6 +603,7 @@ def test_failover_before_its_messages_were_enabled_is_not_reported():
     assert notifier.watch(10) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_removal_that_takes_a_name_down_pages_during_another_outage(should_restart):
     notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
@@ -673,6 +691,7 @@ def test_warning_about_further_servers_stays_apart_from_an_outage():
     assert [incident.severity for incident in notifier.log.incidents] == ["warning", "critical"]
 
 
+@pytest.mark.slow
 def test_held_withdrawal_does_not_resolve_because_the_last_server_fails():
     lb = make_balancer(WWW, A, B, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
@@ -772,6 +791,7 @@ def test_quorum_that_is_lost_again_continues_its_incident():
     assert collect_with_reports_from(everyone, 125) == ["resolved too few agents reporting"]
 
 
+@pytest.mark.slow
 def test_page_resolves_while_the_name_stays_below_warn_below():
     notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=2)
     notifier.sim.vote_all("down")
@@ -781,6 +801,7 @@ def test_page_resolves_while_the_name_stays_below_warn_below():
     assert notifier.collect_incidents(60) == [f"firing endpoint failure ({B} in {WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durations_s", [(0, 0, 0, 0), (0, 0, 0, 30), (30, 0, 0, 0)])
 def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
     notifier = NotifyingController(make_balancer(WWW, A))
@@ -834,6 +855,7 @@ def test_failed_site_with_most_of_the_servers_is_one_warning():
     assert len(notifier.collect_incidents(90)) == 1
 
 
+@pytest.mark.slow
 def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     sim = NotifyingController(make_balancer(WWW, A)).sim
     assert unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())
@@ -874,6 +896,7 @@ def test_bad_deploy_is_one_incident_that_is_sent_again_when_its_names_go_down(ch
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({API} and {WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
 def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, incident_count):
     notifier = held_deploy(make_balancer(API, server))
@@ -883,6 +906,7 @@ def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, i
     assert API in messages[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("last_server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
 @pytest.mark.parametrize("down_after_s", [0, 15])
 def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
@@ -899,6 +923,7 @@ def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
     assert len(messages) == len(notifier.log.incidents) == incident_count
 
 
+@pytest.mark.slow
 def test_standby_that_recovered_earlier_takes_over_without_a_recovery():
     standby = make_endpoint(f"tcp://{B}:80", priority=1)
     notifier = NotifyingController(make_balancer(WWW, A, standby))
@@ -910,6 +935,7 @@ def test_standby_that_recovered_earlier_takes_over_without_a_recovery():
     assert "recovery" not in payload["text"]
 
 
+@pytest.mark.slow
 def test_brief_failure_of_the_last_server_does_not_page_again():
     notifier = held_deploy()
     notifier.sim.vote_all({IP_C: "down"})
@@ -918,12 +944,14 @@ def test_brief_failure_of_the_last_server_does_not_page_again():
     assert notifier.collect_incidents(20) == []
 
 
+@pytest.mark.slow
 def test_name_that_goes_down_later_for_the_same_servers_is_sent():
     notifier = held_deploy(make_balancer(API, B, down_after_s=30))
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     assert len(notifier.log.incidents) == 1
 
 
+@pytest.mark.slow
 def test_page_is_sent_again_only_once_and_does_not_hide_other_names():
     shop = "shop.example.org"
     notifier = held_deploy(guarded(API, A, B, IP_D), make_balancer(shop, IP_D))
@@ -933,6 +961,7 @@ def test_page_is_sent_again_only_once_and_does_not_hide_other_names():
     assert notifier.collect_incidents(30) == [f"firing outage ({shop})"]
 
 
+@pytest.mark.slow
 def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
     notifier = held_deploy()
     (first,) = notifier.log.incidents
@@ -942,6 +971,7 @@ def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
     assert len(notifier.log.incidents) == 2
 
 
+@pytest.mark.slow
 def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     notifier = held_deploy()
     assert notifier.sim.command("force-down", IP_C, insist=True).ok
@@ -949,6 +979,7 @@ def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     assert len(notifier.log.incidents) == 2
 
 
+@pytest.mark.slow
 def test_bad_deploy_does_not_page_again_when_ipv6_recovers_before_ipv4():
     web1, web2, web3 = [(f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2, 3)]
     notifier = NotifyingController(guarded(WWW, *web1, *web2), guarded(API, *web1, *web2, *web3))

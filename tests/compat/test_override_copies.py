@@ -50,6 +50,7 @@ def test_copies_have_the_fields_by_which_older_leaders_extend_them(sim: Controll
     ]
 
 
+@pytest.mark.slow
 @with_and_without_records
 def test_clear_of_one_copy_holds_and_later_names_still_inherit(
     sim: ControllerSim, upgrade: Restart
@@ -60,6 +61,7 @@ def test_clear_of_one_copy_holds_and_later_names_still_inherit(
     assert len(sim.state.facts.overrides) == 1
 
 
+@pytest.mark.slow
 @with_and_without_records
 def test_clear_of_all_copies_ends_the_command(sim: ControllerSim, upgrade: Restart) -> None:
     sim.state = sim.state.apply(ClearOverrides(tuple(sim.state.operator.overrides)))

@@ -476,6 +476,7 @@ class TestFile:
             "--port: expected a whole number from 0 to 65535, found 'x'",
         ]
 
+    @pytest.mark.slow
     def test_file_over_4_mib_is_rejected(self, loader: ConfigLoader) -> None:
         assert loader.problems("#" * (4 * 1024 * 1024)) == []
         assert loader.problems("#" * (4 * 1024 * 1024 + 1)) == ["dnslb.toml: is larger than 4 MiB"]

@@ -107,11 +107,13 @@ def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, st
     load_and_check_file(f'[lb."www.example.org"]\n{endpoints_line}{table_body}'.encode())
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 def test_any_file_bytes_load_or_give_clean_errors(content: bytes) -> None:
     load_and_check_file(content)
 
 
+@pytest.mark.slow
 @given(st.text("[]{}=\"'.,#\\ \nab1-", max_size=60))
 def test_any_toml_like_text_loads_or_gives_clean_errors(text: str) -> None:
     load_and_check_file(text.encode())
@@ -172,6 +174,7 @@ def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str)
     load_and_check_file(f"{flag.key} = {{ x = {toml_string(text)} }}".encode())
 
 
+@pytest.mark.slow
 @given(st.lists(st.one_of(st.text(), st.integers(0, 99)), min_size=1))
 def test_keys_are_shown_printable(path: list[str | int]) -> None:
     assert format_key_path(path).isprintable()

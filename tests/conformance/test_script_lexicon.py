@@ -185,6 +185,7 @@ async def test_failed_listing_is_an_error_and_not_an_empty_zone(
         await linode_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
+@pytest.mark.slow
 async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(
     linode_harness: LexiconHarness,
 ) -> None:

@@ -33,6 +33,7 @@ def events_of(subject, kind, entries, sim):
     ]
 
 
+@pytest.mark.slow
 def test_failure_matches_only_the_names_in_which_the_server_failed(entries):
     bystander = start(make_balancer(WWW, IP_2))
     sim = start(*(make_balancer(name, IP_1, IP_2) for name in NAMES))
@@ -43,6 +44,7 @@ def test_failure_matches_only_the_names_in_which_the_server_failed(entries):
     assert not events_of(WWW, "verdict", entries, bystander)
 
 
+@pytest.mark.slow
 def test_failures_of_separate_servers_are_found_for_every_name(entries):
     addresses = [f"198.51.100.{index + 1}" for index in range(len(NAMES))]
     sim = start(*map(make_balancer, NAMES, addresses))

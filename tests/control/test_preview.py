@@ -154,6 +154,7 @@ def preview_lines(sim: ControllerSim, commands: list[dict[str, Any]]) -> Iterato
             yield f"  {field}: {value}"
 
 
+@pytest.mark.slow
 def test_command_previews_match_golden_file() -> None:
     sim = make_sim()
     output = (
@@ -164,6 +165,7 @@ def test_command_previews_match_golden_file() -> None:
     assert output == GOLDEN_FILE.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["force-up", "force-down", "drain", "clear"])
 def test_batch_of_unconfigured_endpoints_is_forbidden_for_that_reason(kind: str) -> None:
     preview = preview_in(make_sim(), *endpoint_commands(kind, "web 98", "web 99"))
@@ -172,6 +174,7 @@ def test_batch_of_unconfigured_endpoints_is_forbidden_for_that_reason(kind: str)
     assert preview["left_out"] == [0, 1]
 
 
+@pytest.mark.slow
 def test_follower_says_that_it_cannot_check_the_holds() -> None:
     sim = make_sim()
     sim.feed(LeaseChanged(None))
@@ -181,6 +184,7 @@ def test_follower_says_that_it_cannot_check_the_holds() -> None:
     assert (approval["forbids"], approval["confirm"]) == (None, True)
 
 
+@pytest.mark.slow
 def test_preview_of_very_many_names_says_how_many_it_leaves_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -310,6 +314,7 @@ def test_preview_of_a_site_clear_ignores_the_same_address_outside_the_site() -> 
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [5, 6, 20])
 def test_preview_lists_every_name_of_a_shared_server(name_count: int) -> None:
     lbs = [balancer(f"n{index:02}", 1, 2, 3) for index in range(name_count)]

@@ -75,6 +75,7 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
         assert control.operations.commands == []
 
 
+@pytest.mark.slow
 async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         stalled_stream = await trio.open_unix_socket(control.path)

@@ -50,6 +50,7 @@ def make_listener(raft_config: RaftConfig, name: str = "fra-1") -> RaftListener:
     return RaftListener(raft_config, name, Path("unused"), Counters())
 
 
+@pytest.mark.slow
 async def test_members_authenticate_each_other_by_certificate(pki_dir: Path) -> None:
     async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         peer_listener = make_listener(config(ensure_tls_files(pki_dir, "fra-2")), "fra-2")
@@ -68,6 +69,7 @@ async def test_members_authenticate_each_other_by_certificate(pki_dir: Path) -> 
     ]
 
 
+@pytest.mark.slow
 async def test_certificate_without_member_role_is_not_accepted_as_member(pki_dir: Path) -> None:
     async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         non_member_roles: tuple[Role, ...] = ("operator", "viewer", "agent")
@@ -107,6 +109,7 @@ async def test_api_access_follows_certificate_role(pki_dir: Path) -> None:
     assert [command.by for command, _ in raft_port.operations.commands] == ["operator"]
 
 
+@pytest.mark.slow
 async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     pki_dir: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -129,6 +132,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     assert "the client's certificate comes from an unknown CA" in messages[0]
 
 
+@pytest.mark.slow
 async def test_renewed_certificate_is_used_for_new_connections(
     pki_dir: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -246,6 +250,7 @@ async def test_certificate_from_another_ca_fails_startup(pki_dir: Path, tmp_path
         ).open()
 
 
+@pytest.mark.slow
 async def test_replacement_certificate_of_another_member_is_not_loaded(
     pki_dir: Path, tmp_path: Path
 ) -> None:
@@ -276,6 +281,7 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
 DAY_S = 86_400.0
 
 
+@pytest.mark.slow
 async def test_expiring_certificate_raises_alert_in_advance(pki_dir: Path, tmp_path: Path) -> None:
     now = wall_s()
     create_ca(tmp_path, 400, now)
@@ -316,6 +322,7 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
         assert bool(alerts.merge_into(make_status()).attention) is has_alert
 
 
+@pytest.mark.slow
 async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Path) -> None:
     issued_wall = wall_s() - 20 * DAY_S
     create_ca(tmp_path, 400, issued_wall)

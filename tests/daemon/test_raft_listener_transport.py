@@ -137,6 +137,7 @@ async def test_flood_with_another_certificate_does_not_evict_member(
             await trio.aclose_forcefully(stream)
 
 
+@pytest.mark.slow
 async def test_dialing_member_gets_reason_for_tls_rejection(pki_dir: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
     member = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1"))

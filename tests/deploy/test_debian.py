@@ -68,6 +68,7 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
 
 
+@pytest.mark.slow
 def test_build_names_its_missing_dependencies_before_it_starts(tmp_path: Path) -> None:
     command = [shutil.which("bash"), ROOT / BUILD_SCRIPT, tmp_path / "out"]
     result = subprocess.run(

@@ -133,6 +133,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(manifests: list[Manife
     assert pod.spec["enableServiceLinks"] is False
 
 
+@pytest.mark.slow
 def test_role_grants_only_the_required_permissions() -> None:
     """These are exactly the permissions that `dnslb.election.kubernetes.client` documents."""
     role = find_manifest(render_kustomize("lease"), "Role")
@@ -157,6 +158,7 @@ def test_role_grants_only_the_required_permissions() -> None:
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
 
 
+@pytest.mark.slow
 def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: KubeNamespace) -> None:
     for manifest in render_kustomize("lease"):
         if manifest["kind"] in ("ServiceAccount", "Role", "RoleBinding"):

@@ -144,6 +144,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     assert bool(harness.alert_text) == bool(alert)
 
 
+@pytest.mark.slow
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
@@ -352,6 +353,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
         await trio.sleep(1)
 
 
+@pytest.mark.slow
 async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     tmp_path: Path, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
@@ -374,6 +376,7 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     assert not harness.alert_text
 
 
+@pytest.mark.slow
 async def test_too_many_addresses_change_nothing(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:

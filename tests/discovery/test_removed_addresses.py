@@ -27,6 +27,7 @@ async def delete_standby_after_failover(path):
     return platform
 
 
+@pytest.mark.slow
 async def test_restart_keeps_the_only_address_that_may_work():
     platform = await delete_standby_after_failover(BAD_PATH)
     platform.restart()
@@ -44,6 +45,7 @@ def impact(platform):
     return served_dns_message(platform.sim.status)["impact"]["sentence"]
 
 
+@pytest.mark.slow
 async def test_impact_names_the_failed_address_beside_a_working_removed_one():
     platform = await delete_standby_after_failover("")
     assert platform.pages
@@ -60,6 +62,7 @@ async def replace_with_failing_address():
     return platform
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_restarted", [False, True])
 async def test_name_with_a_working_removed_address_pages_only_once_that_fails(has_restarted):
     platform = await replace_with_failing_address()

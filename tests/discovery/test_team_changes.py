@@ -49,6 +49,7 @@ async def test_path_is_inherited_only_from_another_kind_at_the_same_server(
     assert [view.endpoint.monitor.path for view in endpoints] == ["/healthz", *other_paths]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scope", "is_held"), [("blog", False), ("shop", True), ("*", True)])
 async def test_unreadable_source_holds_only_the_names_that_it_could_declare(scope, is_held):
     platform = PlatformSim(make_name_table(FRA_SOURCE, f"k8s://{scope}/ingresses?site=ams"))
@@ -99,6 +100,7 @@ async def test_reserved_name_that_is_claimed_pages_while_its_records_are_down(cl
     assert platform.sim.dns(WEB) == (IP_B,)
 
 
+@pytest.mark.slow
 async def test_page_outlasts_a_restart_with_unreadable_sources_and_ends_with_the_release():
     platform = await move_host()
     platform.status_by_address = {IP_B: 503}
@@ -115,6 +117,7 @@ async def test_page_outlasts_a_restart_with_unreadable_sources_and_ends_with_the
     assert list(platform.sim.state.checkpoint.found) == [DECLARED + WEB]
 
 
+@pytest.mark.slow
 async def test_reserved_name_that_is_no_longer_claimed_does_not_page():
     platform = await move_host()
     platform.status_by_address = {IP_B: 503}

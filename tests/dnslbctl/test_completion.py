@@ -165,6 +165,7 @@ def test_wildcard_name_is_not_expanded_as_a_file_glob(daemon: Daemon, tmp_path: 
     assert bash_completions(daemon, "dnslbctl --key my", tmp_path) == ["my", "key"]
 
 
+@pytest.mark.slow
 def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
     master_fd, slave_fd = pty.openpty()
     shell = subprocess.Popen(

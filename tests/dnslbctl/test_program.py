@@ -348,6 +348,7 @@ def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------ pipes and terminals
 
 
+@pytest.mark.slow
 def test_pipe_closed_early_prints_no_error(daemon: Daemon) -> None:
     env = child_environ(DNSLB_SOCKET=str(daemon.path))
     command = f"{sys.executable} -m dnslbctl endpoints"
@@ -408,6 +409,7 @@ def test_closed_stdout_is_ignored_and_full_stdout_is_an_error(
     )
 
 
+@pytest.mark.slow
 def test_an_output_without_unicode_gets_ascii(daemon: Daemon) -> None:
     result = run_ctl_process(daemon, "endpoints", PYTHONIOENCODING="ascii")
     assert result.returncode == 0
@@ -432,6 +434,7 @@ def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:
     assert len(daemon.fake_ops.commands) == 1
 
 
+@pytest.mark.slow
 def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
     session = TerminalSession(daemon, "status")
     assert session.wait_exit() == 0
@@ -448,6 +451,7 @@ def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
     assert session.wait_exit() == 1
 
 
+@pytest.mark.slow
 def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
     session = TerminalSession(daemon, "--json", "events", "-f")
     session.wait_for_text('"message":"two"')

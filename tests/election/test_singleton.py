@@ -76,6 +76,7 @@ async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
     assert len(nonces) == 3
 
 
+@pytest.mark.slow
 async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: Path) -> None:
     async def acquire_lease(path: Path) -> Lease:
         leases = PublishedLeases()

@@ -71,6 +71,7 @@ def torn_variants(old_bytes: bytes, new_bytes: bytes, span: range) -> list[bytes
     return variants
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_mirrored", [True, False])
 def test_a_write_that_is_cut_at_any_byte_leaves_the_old_value_or_the_new(
     tmp_path: Path, is_mirrored: bool
@@ -87,6 +88,7 @@ def test_a_write_that_is_cut_at_any_byte_leaves_the_old_value_or_the_new(
     assert values[: len(span)] == [OLD_VALUE] * len(span)
 
 
+@pytest.mark.slow
 def test_mirror_write_torn_at_any_byte_keeps_the_value(tmp_path: Path) -> None:
     slot_file = make_slot_file(tmp_path, OLD_VALUE, NEW_VALUE)
     old_bytes, new_bytes, span = capture_write(tmp_path, slot_file.mirror)

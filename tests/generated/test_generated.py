@@ -23,8 +23,8 @@ from tests.generated.scenario import Name, Scenario, Step, parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
-DEFAULT_SEEDS = (7, 8, 11, 23, 37)
-"""Cheap ones, which together have every provider and every election."""
+DEFAULT_SEEDS = (7, 8)
+"""Cheap ones. The slow seeds add the other providers and elections."""
 LONG_SEEDS = (34, *range(40, 121))
 SLOW_SEEDS = [seed for seed in range(1, 40) if seed not in (*DEFAULT_SEEDS, *LONG_SEEDS)]
 SEEDS_PER_TEST = 5
@@ -104,7 +104,7 @@ def test_past_bugs_stay_fixed():
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
-    "seed_range", selected_seeds(default=(4,), slow=(1, 24, 28), long=range(29, 79))
+    "seed_range", selected_seeds(default=(), slow=(1, 4, 24, 28), long=range(29, 79))
 )
 def test_machine_is_stopped_only_when_safe_and_only_a_harmful_deploy_stops(seed_range: str):
     assert_scenarios_pass("--machines", seed_range, "--shrink=1")
@@ -158,6 +158,7 @@ def test_printed_scenario_parses_to_the_same_scenario():
         assert parse_scenario(repr(scenario)) == scenario
 
 
+@pytest.mark.slow
 def test_about_half_of_all_scenarios_have_a_recurring_disturbance():
     steps = [step for seed in range(300) for step in generate_scenario(seed).steps]
     disturbances = [step for step in steps if step.action == "disturb"]

@@ -289,6 +289,7 @@ def test_stall_events_are_kept_per_member() -> None:
     assert [entry.fields for entry in all_entries] == [{}, {"member": "m2"}]
 
 
+@pytest.mark.slow
 def test_history_includes_changes_another_member_cached_from_leader(cluster) -> None:
     """m3 is new, m2 ran but was not yet a member, and the leader that wrote it is unreachable."""
     applied_change = change_message(
@@ -328,6 +329,7 @@ def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("member", ["m1", "m2"])
 def test_journal_names_the_zone_of_a_removed_load_balancer(tmp_path: Path, member: str) -> None:
     cluster = RecordedCluster(tmp_path)

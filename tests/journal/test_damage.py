@@ -116,6 +116,7 @@ def damage_file(path: Path, rng: random.Random) -> bool:
     return how in ("cut", "gzip", "noise", "nested")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds",
     [range(3), pytest.param(range(3, 200), marks=pytest.mark.slow)],

@@ -37,6 +37,7 @@ async def report(directory: Path, sim: ControllerSim) -> list[messages.Availabil
     return rows
 
 
+@pytest.mark.slow
 async def test_ipv4_outage_has_its_own_row_and_changes_no_other_figure(tmp_path: Path) -> None:
     sim = recorded_sim(tmp_path, PRIMARY)
     fail_for_15_s(sim, PRIMARY_V4)
@@ -47,6 +48,7 @@ async def test_ipv4_outage_has_its_own_row_and_changes_no_other_figure(tmp_path:
     assert lines[2].split()[:7] == ["over", "IPv4", "79.166", "%", "1", "15s", "15s"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("priorities", "failed", "down_s"),
     [
@@ -74,6 +76,7 @@ async def test_drain_counts_until_the_name_lists_no_ipv4_address(tmp_path: Path)
     assert (await report(tmp_path, sim))[0]["ipv4_down_seconds"] == 15
 
 
+@pytest.mark.slow
 async def test_outage_that_only_another_member_recorded_counts(tmp_path: Path) -> None:
     sim = recorded_sim(tmp_path / "peer", PRIMARY)
     fail_for_15_s(sim, PRIMARY_V4)
@@ -88,6 +91,7 @@ async def test_outage_that_only_another_member_recorded_counts(tmp_path: Path) -
     assert rows[0]["ipv4_down_seconds"] == 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("unknown", "duration_s", "cells"),
     [([PRIMARY_V4], 30, ["33s"]), ([PRIMARY_V4], 2, []), ([PRIMARY_V6], 30, []), (PRIMARY, 30, [])],

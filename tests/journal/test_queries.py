@@ -89,6 +89,7 @@ def explain_at(archive: JournalArchive, at_wall: float):
     return why_message(status, status.loadbalancers[NAME], now)
 
 
+@pytest.mark.slow
 def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.vote("a1", {"192.0.2.2": "down"})
@@ -119,6 +120,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
     assert explain_at(archive, outage_wall - 10)["published"] == [*HEALTHY_ADDRESSES]
 
 
+@pytest.mark.slow
 def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
     """They also appear in a later file, although they were not reported again."""
     key = RRsetKey(NAME, "A")
@@ -165,6 +167,7 @@ def test_drain_author_is_kept_in_history(tmp_path) -> None:
     assert not endpoint["published"]
 
 
+@pytest.mark.slow
 def test_time_not_covered_by_journal_is_rejected(tmp_path) -> None:
     sim = start_sim(tmp_path)
     start_wall, end_wall = sim.now.wall - 30, sim.now.wall
@@ -176,6 +179,7 @@ def test_time_not_covered_by_journal_is_rejected(tmp_path) -> None:
         archive.status_at(end_wall + 300)
 
 
+@pytest.mark.slow
 def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
@@ -191,6 +195,7 @@ def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
     assert [change.state for change in (failback, withdrawal, first_change)] == ["applied"] * 3
 
 
+@pytest.mark.slow
 def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     leader_sim = start_sim(tmp_path / "m1")
     leader_sim.vote_all({"192.0.2.2": "down"})
@@ -245,6 +250,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     )
 
 
+@pytest.mark.slow
 def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.holds_writes = True
@@ -293,6 +299,7 @@ def test_unconfirmed_write_is_resolved_from_later_zone_contents(
         assert withdrawal.created_wall < withdrawal.applied_wall <= sent_wall
 
 
+@pytest.mark.slow
 def test_a_change_that_is_no_longer_wanted_is_not_pending(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.command("pause")
@@ -304,6 +311,7 @@ def test_a_change_that_is_no_longer_wanted_is_not_pending(tmp_path) -> None:
     assert len(trio.run(HistoryQueries(JournalArchive(tmp_path)).query_changes, 0.0).value) == 1
 
 
+@pytest.mark.slow
 def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_path) -> None:
     sim = start_sim(tmp_path)
     for _ in range(2):
@@ -329,6 +337,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     assert recent_rows_by_endpoint["tcp://192.0.2.2:80"].outages == 0
 
 
+@pytest.mark.slow
 def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
@@ -346,6 +355,7 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     assert failed_row.longest_outage_s == failed_row.down_s == pytest.approx(130, abs=5)
 
 
+@pytest.mark.slow
 def test_an_outage_no_longer_counts_when_the_endpoint_leaves_the_configuration(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
@@ -370,6 +380,7 @@ def test_unreadable_journal_error_names_the_directory(tmp_path) -> None:
             trio.run(query, 1.0)
 
 
+@pytest.mark.slow
 def test_corrupt_file_loses_only_part_of_history(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.controller.rotate(sim.now.wall)  # compresses the first file
@@ -465,6 +476,7 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     assert endpoint["votes"]["a1"]["vote"] == "up"
 
 
+@pytest.mark.slow
 def test_wall_clock_jump_does_not_count_toward_availability(tmp_path) -> None:
     sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
@@ -522,6 +534,7 @@ def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None
         writer.flush()
 
 
+@pytest.mark.slow
 def test_unknown_health_within_a_failure_is_not_downtime(tmp_path) -> None:
     sim = start_sim(tmp_path)
     failed_wall = sim.now.wall

@@ -80,6 +80,7 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     assert len(status.monitors) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
 async def test_deleted_newest_file_stays_a_gap_when_recording_resumes(
     tmp_path, nursery, monkeypatch, is_running
@@ -182,6 +183,7 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
     journal.archive.status_at(clock.now().wall)
 
 
+@pytest.mark.slow
 async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nursery) -> None:
     old_writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
     for _ in range(2):

@@ -55,6 +55,7 @@ def queries_with_peer(local: Path, peer: Path, *, is_old: bool) -> HistoryQuerie
     return HistoryQueries(JournalArchive(local), query_peer)
 
 
+@pytest.mark.slow
 def test_only_the_open_file_is_read_again(tmp_path, monkeypatch) -> None:
     record_outages(tmp_path, 2)
     history = read_history(tmp_path)
@@ -68,6 +69,7 @@ def test_only_the_open_file_is_read_again(tmp_path, monkeypatch) -> None:
     assert {path.stat().st_mode & 0o777 for path in tmp_path.iterdir()} == {0o600}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [
@@ -97,6 +99,7 @@ def test_summary_of_a_replaced_file_is_not_used(tmp_path) -> None:
     assert [e.message for e in JournalArchive(tmp_path).events(0, kinds=["added"])] == ["later"]
 
 
+@pytest.mark.slow
 def test_summaries_count_toward_the_size_limit_and_expire_with_their_files(tmp_path) -> None:
     record_outages(tmp_path, 3)
     JournalFileWriter(tmp_path, 1 << 30, 1e9).rotate(0.0)
@@ -108,6 +111,7 @@ def test_summaries_count_toward_the_size_limit_and_expire_with_their_files(tmp_p
     assert (tmp_path / "00000004.summary").exists()
 
 
+@pytest.mark.slow
 async def test_daemon_summarizes_earlier_files_without_a_query(
     tmp_path, nursery, monkeypatch
 ) -> None:
@@ -134,6 +138,7 @@ def test_summaries_have_the_withdrawals_of_the_change_history(tmp_path, seed) ->
     assert archive.health(0).withdrawals == expected
 
 
+@pytest.mark.slow
 async def test_drains_span_files_and_exclude_downtime_of_dnslb(tmp_path) -> None:
     sim = record_outages(tmp_path, 0)
     start_wall = sim.now.wall
@@ -154,6 +159,7 @@ async def test_drains_span_files_and_exclude_downtime_of_dnslb(tmp_path) -> None
     assert drains == {"": [], A: [(5, 20), (120, 150)], B: [(170, 180)], C: []}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old", [False, True], ids=["current", "0.6.0"])
 async def test_peer_supplies_the_same_selection_in_either_format(tmp_path, is_old) -> None:
     now_wall = record_outages(tmp_path, 2).now.wall
@@ -168,6 +174,7 @@ async def test_peer_supplies_the_same_selection_in_either_format(tmp_path, is_ol
         assert B in event.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 7, 100])
 def test_newest_changes_match_the_whole_history(tmp_path, count) -> None:
     record_outages(tmp_path, 4)

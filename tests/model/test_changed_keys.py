@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from dnslb.model.changed_keys import changed_keys, replaced_keys
 
 
@@ -12,6 +14,7 @@ def random_mapping(rng, values):
     return {key: rng.choice(values) for key in (sorted(keys) if rng.random() < 0.5 else keys)}
 
 
+@pytest.mark.slow
 def test_results_equal_those_of_a_lookup_for_every_key():
     rng = random.Random(1)
     values = [[1], [1], [2]]  # The first two are equal, but not the same object.

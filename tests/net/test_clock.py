@@ -98,6 +98,7 @@ async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> No
     assert all(1 < b - a < 1.005 for a, b in pairwise(early_ticks))
 
 
+@pytest.mark.slow
 async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> None:
     for _ in range(1000):
         await trio.sleep_until(next_tick(0.1))

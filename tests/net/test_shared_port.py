@@ -256,6 +256,7 @@ async def test_protocol_is_selected_after_tls_handshake(
     assert port.rejections == []
 
 
+@pytest.mark.slow
 async def test_rejected_tls_client_receives_the_reason(
     authority: CertificateAuthority, tls_context: ssl.SSLContext, tmp_path: Path
 ) -> None:

@@ -99,6 +99,7 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
         assert "handshake" in client_error or "refused" in client_error
 
 
+@pytest.mark.slow
 async def test_invalid_server_certificate_is_rejected_with_reason(
     authority: CertificateAuthority, tmp_path: Path
 ) -> None:

@@ -52,6 +52,7 @@ class FakeZoneListener:
             await self._receive_channel.receive()
 
 
+@pytest.mark.slow
 async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(
     start_named: StartNamed,
 ) -> None:
@@ -91,6 +92,7 @@ async def test_servfail_of_a_zone_without_private_keys_names_that_cause(
     assert "no active private keys" in server.log
 
 
+@pytest.mark.slow
 async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
     start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -184,6 +186,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     assert finding.level == ("info" if reload_works else "error")
 
 
+@pytest.mark.slow
 async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
     start_named: StartNamed, tmp_path: Path
 ) -> None:

@@ -157,6 +157,7 @@ async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_i
     assert ((DELEGATED_ELSEWHERE, ZONE) in fake_delegation.alerts.alerts_by_key) == has_alert
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ds_record", "valid_days", "has_alert"),
     [(DS_RECORD, -1, True), (DS_RECORD, 1, False), ("", -1, False)],

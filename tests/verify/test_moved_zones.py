@@ -240,6 +240,7 @@ async def test_undelegated_zone_is_not_called_expired(
     assert not internet.messages
 
 
+@pytest.mark.slow
 async def test_subzone_warns_if_its_delegation_disappears(internet, autojump_clock, monkeypatch):
     monkeypatch.setattr(expected_records, "ZONE", SUBZONE)
     internet.resolvable_zones.add(ZONE)

@@ -105,6 +105,7 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
     assert verifier.verified_keys == []
 
 
+@pytest.mark.slow
 async def test_name_servers_and_addresses_are_discovered_from_primary(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:

@@ -192,6 +192,7 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
     )
 
 
+@pytest.mark.slow
 async def test_query_rate_is_limited_for_many_names(
     verifier_harness: VerifierHarness, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:

@@ -240,6 +240,7 @@ async def test_wildcard_response_for_removed_name_confirms_removal(
 # --------------------------------------------------------------------------------- many, bounded
 
 
+@pytest.mark.slow
 async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
@@ -258,6 +259,7 @@ async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
     assert len(harness.reports) <= 5
 
 
+@pytest.mark.slow
 async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
@@ -429,6 +431,7 @@ async def test_outdated_addresses_stay_reported_when_their_records_change_again(
         assert harness.reports[-1].served_ips == tuple((rrset_key, OLD) for rrset_key in keys)
 
 
+@pytest.mark.slow
 async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_overdue(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:

@@ -19,6 +19,7 @@ def make_querier(*servers: tuple[str, int]) -> ZoneSerialQuerier:
     return ZoneSerialQuerier(ServerFinder(client, configured_servers=servers), client)
 
 
+@pytest.mark.slow
 async def test_serial_or_failure_is_reported_for_each_server(start_named: StartNamed) -> None:
     server, other_server = start_named(NamedZone(ZONE)), start_named(NamedZone("example.net"))
     server.change(ZONE, lambda update: update.add(f"www.{ZONE}.", 60, "A", "192.0.2.1"))

@@ -60,6 +60,7 @@ async def query_www(client: DnsQueryClient, server: NameServer) -> Answer:
     return await client.query(server, Question(WWW, "A"), 5.0)
 
 
+@pytest.mark.slow
 async def test_tsig_key_selects_the_view(start_named: StartNamed) -> None:
     server = serve_views(
         start_named(), outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP)
@@ -72,6 +73,7 @@ async def test_tsig_key_selects_the_view(start_named: StartNamed) -> None:
     assert await query_www(DnsQueryClient(), keyed_server) == Records((INNER_IP,), 60)
 
 
+@pytest.mark.slow
 async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
     start_named: StartNamed,
 ) -> None:
@@ -86,6 +88,7 @@ async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
     assert await query_www(client, server) == Records((INNER_IP,), 60)
 
 
+@pytest.mark.slow
 async def test_server_that_rejects_key_is_queried_unsigned(start_named: StartNamed) -> None:
     server = serve_views(start_named(), only=(MATCH_ANY_CLIENT, STATIC_IP))
     client = tsig_client(UNKNOWN_KEY)
@@ -104,6 +107,7 @@ async def test_server_that_rejects_key_is_queried_unsigned(start_named: StartNam
     assert "has the TSIG key" in lag_next_step(lag, "bind")
 
 
+@pytest.mark.slow
 async def test_rotated_key_is_used_for_next_query(start_named: StartNamed) -> None:
     server = serve_views(
         start_named(), outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP)
@@ -158,6 +162,7 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
 
 
+@pytest.mark.slow
 async def test_a_lost_packet_does_not_lead_to_another_view(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:

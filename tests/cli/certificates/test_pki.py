@@ -104,6 +104,7 @@ def test_certificates_have_the_expected_key_type_and_extensions(pki_dir: Path) -
     assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in output
 
 
+@pytest.mark.slow
 async def test_member_certificates_complete_a_mutual_tls_handshake(pki_dir: Path) -> None:
     issue_certificate("fra-1", *MEMBER_FLAGS)
     issue_certificate("fra-2", *MEMBER_FLAGS)

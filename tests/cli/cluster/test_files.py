@@ -98,6 +98,7 @@ headers = { X-Key = "env:INTERN_KEY" }
     assert {value.value for _, value in http_options.headers} == {"Bearer t0ken", "k3y"}
 
 
+@pytest.mark.slow
 def test_join_is_idempotent(workdir: Path, capsys: Capture) -> None:
     new_cluster()
     run_cluster_command("join", "a.dnslb", "-dir", "there")
@@ -108,6 +109,7 @@ def test_join_is_idempotent(workdir: Path, capsys: Capture) -> None:
     assert "already up to date" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_agents_get_host_files_and_are_listed_in_member_configuration(
     workdir: Path, capsys: Capture
 ) -> None:
@@ -125,6 +127,7 @@ def test_agents_get_host_files_and_are_listed_in_member_configuration(
     assert "add fra-9 to `agents`" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     workdir: Path, capsys: Capture
 ) -> None:
@@ -281,6 +284,7 @@ def test_join_refuses_the_file_of_another_host(workdir: Path, capsys: Capture) -
     assert "the host file is for c at 192.0.2.3, but this host does not have that address" in error
 
 
+@pytest.mark.slow
 def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "waw-1")
     assert "add --listen with its local address" in run_failing_join(workdir, "c.dnslb", capsys)
@@ -344,6 +348,7 @@ def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys
     assert message in run_failing_join(workdir, "a.dnslb", capsys)
 
 
+@pytest.mark.slow
 def test_join_refuses_a_file_of_another_cluster(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
@@ -360,6 +365,7 @@ def test_join_refuses_a_file_of_another_cluster(
     assert "move" not in error
 
 
+@pytest.mark.slow
 def test_other_cluster_is_detected_with_a_relocated_state_directory(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
@@ -372,6 +378,7 @@ def test_other_cluster_is_detected_with_a_relocated_state_directory(
     assert "a is a member of a different cluster" in run_failing_join(workdir, "a.dnslb", capsys)
 
 
+@pytest.mark.slow
 def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member_dir: Path) -> None:
     path = member_dir / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
@@ -380,6 +387,7 @@ def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member_dir:
     assert read_files(member_dir) == files_before
 
 
+@pytest.mark.slow
 def test_repeated_join_restores_a_lost_configuration(workdir: Path, member_dir: Path) -> None:
     files_before = read_files(member_dir)
     for path in (member_dir / "dnslb.toml", member_dir / "secrets/raft.key"):
@@ -414,6 +422,7 @@ def set_up_single_instance_with_drain(workdir: Path) -> Path:
     return state_path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("member", "marked_zone", "is_warning_expected"),
     [("a", "example.net", False), ("d", "example.org", False), ("d", "example.net", True)],
@@ -478,6 +487,7 @@ def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:
     assert read_toml(workdir / "there/dnslb.toml")["instance-identifier"] == "a"
 
 
+@pytest.mark.slow
 def test_new_and_join_name_what_the_host_file_does_not_contain(
     workdir: Path, capsys: Capture
 ) -> None:

@@ -72,12 +72,14 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key", "tsig.key"}
 
 
+@pytest.mark.slow
 def test_renewal_does_not_restore_a_retired_secret(member_dir: Path) -> None:
     (member_dir / "secrets/tsig.key").rename(member_dir / "secrets/second.key")
     replace_in_file(member_dir / "dnslb.toml", "tsig.key", "second.key")
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
+@pytest.mark.slow
 def test_restoring_a_lost_configuration_keeps_a_rotated_key(member_dir: Path) -> None:
     (member_dir / "secrets/tsig.key").write_text(ROTATED_KEY)
     (member_dir / "dnslb.toml").unlink()
@@ -100,6 +102,7 @@ def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Capture) -> 
     assert "--name far --debug" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) -> None:
     new_cluster("-agent", "far")
     run_cluster_command("join", "a.dnslb", "-dir", "a")
@@ -138,6 +141,7 @@ def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
     assert error in run_failing_join(workdir, "a.dnslb", capsys)
 
 
+@pytest.mark.slow
 def test_full_disk_leaves_the_old_certificate_with_its_key(
     workdir: Path, member_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
@@ -154,6 +158,7 @@ def test_full_disk_leaves_the_old_certificate_with_its_key(
     assert "No space left on device" in run_failing_join(workdir, "a.dnslb", capsys)
 
 
+@pytest.mark.slow
 def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member_dir: Path) -> None:
     path = workdir / "pki/cluster.json"
     document = json.loads(path.read_text())
@@ -189,12 +194,14 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
+@pytest.mark.slow
 def test_member_moved_by_hand_is_renewed_after_move_records_it(member_dir: Path) -> None:
     replace_in_file(member_dir / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
     run_cluster_command("move", "a=127.0.0.7")
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
+@pytest.mark.slow
 def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
     workdir: Path, capsys: Capture
 ) -> None:
@@ -211,6 +218,7 @@ def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
     assert "https://127.0.0.6:8443" in (workdir / "far/agent.env").read_text()
 
 
+@pytest.mark.slow
 def test_no_file_can_bootstrap_a_second_cluster_after_the_members_changed(workdir: Path) -> None:
     new_cluster()
     run_cluster_command("remove", "b", "c")
@@ -223,6 +231,7 @@ def test_no_file_can_bootstrap_a_second_cluster_after_the_members_changed(workdi
     assert "raft-first-members" not in read_embedded_config(workdir / "x.dnslb")
 
 
+@pytest.mark.slow
 def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workdir: Path) -> None:
     new_cluster("-agent", "far")
     run_cluster_command("add", "d=127.0.0.4", "-agent", "near")

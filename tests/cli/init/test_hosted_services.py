@@ -183,6 +183,7 @@ def test_single_hosted_zone_needs_no_id(moto_route53: MotoRoute53) -> None:
     assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_private", [False, True])
 def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
     moto_route53: MotoRoute53, is_private: bool
@@ -195,6 +196,7 @@ def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
     assert "192.0.2.1" in str(config["lb"])
 
 
+@pytest.mark.slow
 def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(
     moto_route53: MotoRoute53,
 ) -> None:
@@ -206,6 +208,7 @@ def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(
     }
 
 
+@pytest.mark.slow
 def test_provider_flag_with_two_zones_of_one_name_lists_both(moto_route53: MotoRoute53) -> None:
     zone_ids = [
         add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1", is_private=is_private)
@@ -242,6 +245,7 @@ def test_flag_of_another_provider_is_rejected(moto_route53: MotoRoute53) -> None
         look_up_www({"cloudflare-url": moto_route53.url})
 
 
+@pytest.mark.slow
 def test_alias_record_is_reported_as_an_alias(moto_route53: MotoRoute53) -> None:
     add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1")
     moto_route53.put_rrset(WWW, "A", 0, [])
@@ -256,6 +260,7 @@ def test_alias_record_is_reported_as_an_alias(moto_route53: MotoRoute53) -> None
     assert "replace its record sets with a simple one" in describe_findings(surveyed_name)
 
 
+@pytest.mark.slow
 def test_temporary_aws_credentials_are_not_copied_for_the_service(
     moto_route53: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -266,6 +271,7 @@ def test_temporary_aws_credentials_are_not_copied_for_the_service(
         with_credentials_file(look_up_www(), {}, tmp_path, for_service=True)
 
 
+@pytest.mark.slow
 def test_two_aws_accounts_use_their_own_credentials_files(moto_route53: MotoRoute53) -> None:
     other_account = MotoRoute53(credentials_by_key_id={"AKIDOTHER": ("another-secret", "")})
     text = 'election = "singleton"\nowner-id = "tests"\n'

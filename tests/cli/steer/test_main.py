@@ -52,6 +52,7 @@ def steer(*arguments: str) -> int:
     return main.run([*arguments, "--config", "dnslb.toml", *MINIMAL_ARGV])
 
 
+@pytest.mark.slow
 def test_apply_keeps_txt_and_mx_records(aws):
     aws.put_rrset(WWW, "TXT", 60, ['"v=spf1 -all"'])
     aws.put_rrset(WWW, "MX", 60, ["10 mail.example.org."])
@@ -60,6 +61,7 @@ def test_apply_keeps_txt_and_mx_records(aws):
     assert sorted(s.type for s in zone.rrsets if s.name == f"{WWW}.") == ["A", "A", "MX", "TXT"]
 
 
+@pytest.mark.slow
 def test_apply_does_not_overwrite_an_edit_made_during_its_prompt(aws, monkeypatch, capsys):
     def edit_and_confirm(question: str, flag_hint: str) -> str:
         aws.put_rrset(WWW, "A", 60, [STANDBY_IP])
@@ -71,6 +73,7 @@ def test_apply_does_not_overwrite_an_edit_made_during_its_prompt(aws, monkeypatc
     assert aws.rrsets()[WWW, "A"] == (60, [STANDBY_IP])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["apply", "undo"])
 def test_dry_run_writes_nothing(aws, action):
     assert steer(action, WWW, "--yes", "--dry-run") == 0
@@ -86,6 +89,7 @@ def test_plan_shows_what_the_name_would_lose_and_the_warnings_about_its_pools(aw
     assert f'add host-header = "{WWW}" to [lb."{FRA}"]' in output
 
 
+@pytest.mark.slow
 def test_apply_says_until_when_drains_are_unsafe_if_it_cannot_notify_the_daemon(aws, capsys):
     assert steer("apply", "--yes") == 0
     output = capsys.readouterr().out
@@ -93,6 +97,7 @@ def test_apply_says_until_when_drains_are_unsafe_if_it_cannot_notify_the_daemon(
     assert f"warning: drains of {FRA_IP} are unsafe until 2" in output
 
 
+@pytest.mark.slow
 def test_plan_notes_the_unknown_ttl_of_a_replaced_alias(aws, capsys):
     assert steer("apply", "--yes") == 0
     config = Path("dnslb.toml")

@@ -35,6 +35,7 @@ def test_plan_waits_while_the_write_gate_is_closed() -> None:
     assert not is_settled(replace(status_with_endpoint_states("living"), gate="after a stall"))
 
 
+@pytest.mark.slow
 def test_loopback_address_is_warned_about_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

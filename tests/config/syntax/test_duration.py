@@ -40,6 +40,7 @@ def test_invalid_duration_is_rejected(text: str) -> None:
         parse_duration(text)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**8))
 def test_writing_a_duration_inverts_reading_it(milliseconds: int) -> None:
     seconds = milliseconds / 1000

@@ -153,6 +153,7 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
         line_offset += line_count
 
 
+@pytest.mark.slow
 @given(st.text("[]{}=\"'.,# \nab\\", max_size=60))
 def test_any_text_yields_line_numbers_within_range(text: str) -> None:
     assert all(1 <= line <= text.count("\n") + 1 for line in locate_keys(text).values())

@@ -57,6 +57,7 @@ def test_numbers_are_formatted_in_prometheus_syntax() -> None:
     assert float(format_number(1767225600.123456)) == 1767225600.123456
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 20_000)))
 def test_a_histogram_counts_up_to_each_bound(observed: list[float]) -> None:
     bounds = (20.0, 40.0, 10_240.0)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.control.metrics.servers import SERVERS_MAX, ServerFiguresCache, unavailable_servers
 from dnslb.model.operator_commands import OperatorState, Override
@@ -76,6 +78,7 @@ async def test_each_server_has_its_state_and_the_number_of_names_in_dns() -> Non
     assert samples["dnslb_server_published_names"] == {(IP_1,): 2, (IP_2,): 0, (IP_3,): 1}
 
 
+@pytest.mark.slow
 async def test_replica_is_a_spare_only_while_its_name_has_enough_addresses() -> None:
     sim = start(make_balancer(WWW, IP_1, IP_2, enough=1))
     samples = await scrape(settle(sim, IP_2).status)

@@ -262,6 +262,7 @@ async def test_every_name_is_tested_once_in_rounds_of_limited_size(
     assert sorted(tested) == sorted((name.partition(".")[2], name) for name in member.names)
 
 
+@pytest.mark.slow
 async def test_warning_about_a_late_zone_lasts_through_reloads_until_it_is_fixed(
     member: Member, autojump_clock: MockClock
 ) -> None:

@@ -478,6 +478,7 @@ def teams_response(body: dict[str, object]) -> tuple[int, str]:
     )
 
 
+@pytest.mark.slow
 async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
     request_log = FakeWebhookReceiver(teams_response)
     with running_http_server(request_log) as url:
@@ -534,6 +535,7 @@ class SmtpHandler(socketserver.StreamRequestHandler):
         self.wfile.write(f"{text}\r\n".encode())
 
 
+@pytest.mark.slow
 async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
     SmtpHandler.emails = []
     with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), SmtpHandler)) as port:

@@ -29,6 +29,7 @@ from tests.daemon.notify.notifier_harness import (
 )
 
 
+@pytest.mark.slow
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeStore()
     async with running_notifier(store, local_store) as old_leader:
@@ -47,6 +48,7 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
         assert new_leader.notifications[1:] == ["resolved all-down"]
 
 
+@pytest.mark.slow
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeStore()
     store.error = "no leader"
@@ -113,6 +115,7 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
         assert len(member.notifications) == 1
 
 
+@pytest.mark.slow
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
@@ -134,6 +137,7 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_ALERT_KIND]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, None])
 async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolves(
     autojump_clock: MockClock, config: NotifyConfig | None
@@ -294,6 +298,7 @@ async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: Mo
         assert member.notifications == ["firing resigned"]
 
 
+@pytest.mark.slow
 async def test_replicas_share_one_incident_which_only_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:

@@ -184,6 +184,7 @@ async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock
         assert harness.store.sent_lists == []
 
 
+@pytest.mark.slow
 async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClock) -> None:
     async with running_list_writer() as harness:
         harness.submit_list()
@@ -225,6 +226,7 @@ async def test_alerts_outlast_a_lapse_of_the_lease_but_not_a_handover(
         assert harness.alert_texts_by_kind == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disturbance", ["reload", "lapse"])
 async def test_backoff_from_a_competing_writer_outlasts(
     autojump_clock: MockClock, disturbance: str

@@ -41,6 +41,7 @@ async def test_replaced_record_outlasts_a_restart_even_without_a_table(
     assert rig.store.state.facts.steered_names == {}
 
 
+@pytest.mark.slow
 async def test_unreported_ttl_outlasts_a_restart(autojump_clock: MockClock, rig: WatchRig) -> None:
     await rig.serve(Records((FRA_IP,), 100), 60)
     assert rig.store.commit_count == 1

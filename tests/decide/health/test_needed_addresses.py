@@ -24,12 +24,14 @@ def with_damped_primary(**policy):
     return sim
 
 
+@pytest.mark.slow
 def test_damping_delays_an_address_beside_one_that_is_up():
     sim = with_damped_primary()
     sim.wait(40)
     assert sim.dns(WWW) == (B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", [{}, {"when_all_down": "fallback", "fallback": (FALLBACK,)}])
 @pytest.mark.parametrize("vote", ["down", "unknown"])
 def test_damped_address_returns_when_no_published_one_is_up(policy, vote):
@@ -40,6 +42,7 @@ def test_damped_address_returns_when_no_published_one_is_up(policy, vote):
     assert sim.dns(WWW) == (A,)
 
 
+@pytest.mark.slow
 def test_damped_address_replaces_an_overridden_one():
     sim = with_damped_primary()
     assert sim.command("force-down", B, insist=True).ok
@@ -47,6 +50,7 @@ def test_damped_address_replaces_an_overridden_one():
     assert sim.dns(WWW) == (A,)
 
 
+@pytest.mark.slow
 def test_manual_failback_keeps_the_standby_until_it_fails():
     sim = with_damped_primary(failback="manual")
     sim.wait(400)
@@ -56,6 +60,7 @@ def test_manual_failback_keeps_the_standby_until_it_fails():
     assert sim.dns(WWW) == (A,)
 
 
+@pytest.mark.slow
 def test_needed_address_still_waits_for_a_configured_up_after():
     sim = with_damped_primary(returns_at_once=False, up_after_s=10, when_all_down="none")
     sim.vote_all({B: "down"})
@@ -82,6 +87,7 @@ def test_servers_that_fail_in_turn_return_at_once():
         assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stable_s", "expected"), [(280, (A, B)), (300, (B,)), (650, (B,))])
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_alternative_is_stable_five_minutes_after_its_flap(stable_s, expected, should_restart):

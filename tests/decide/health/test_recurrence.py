@@ -27,6 +27,7 @@ def unstable_addresses(sim):
     return [failures.address for failures in sim.status.loadbalancers[WWW].repeated_failures]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down_after_s", [0, 15])
 def test_third_total_outage_fires_until_there_is_none_for_ten_minutes(down_after_s):
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=down_after_s))
@@ -41,12 +42,14 @@ def test_third_total_outage_fires_until_there_is_none_for_ten_minutes(down_after
     assert pages(sim) == []
 
 
+@pytest.mark.slow
 def test_outages_that_are_further_apart_raise_nothing():
     sim = healthy_sim()
     fail(sim, A, B, times=3, up_s=301)
     assert pages(sim) == []
 
 
+@pytest.mark.slow
 def test_outages_after_a_withdrawal_name_overload():
     sim = healthy_sim()
     sim.vote_all({A: "down"})
@@ -55,6 +58,7 @@ def test_outages_after_a_withdrawal_name_overload():
     assert pages(sim)[0].endswith(f"likely cause, because it went down after {A} was withdrawn")
 
 
+@pytest.mark.slow
 def test_unknown_health_does_not_split_a_failure():
     sim = healthy_sim()
     for vote in ["down", "unknown"] * 7:
@@ -70,6 +74,7 @@ def test_drained_address_does_not_keep_a_name_up():
     assert pages(sim)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("down_s", "tolerated_count"), [(30, 3), (1, 5)])
 def test_address_that_keeps_leaving_and_returning_is_counted(down_s, tolerated_count):
     sim = healthy_sim()
@@ -81,6 +86,7 @@ def test_address_that_keeps_leaving_and_returning_is_counted(down_s, tolerated_c
     assert unstable_addresses(sim) == []
 
 
+@pytest.mark.slow
 def test_failures_before_and_during_a_drain_are_forgotten():
     sim = healthy_sim()
     fail(sim, A, times=6, up_s=2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.decide.health.failure_clocks import FailureClock, FailureClocks
@@ -19,6 +20,7 @@ STEPS = st.tuples(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(STEPS, min_size=30, max_size=60))
 def test_clocks_equal_those_that_discount_each_stall_at_once(steps):
     clocks = FailureClocks()

@@ -42,6 +42,7 @@ def test_waiting_address_is_shown_as_down_with_the_reason_why_it_stays():
     assert f"{PRIMARY_V6} stays in DNS for up to 15 s" in view.sentence
 
 
+@pytest.mark.slow
 def test_shared_outage_never_deletes_the_aaaa_record():
     sim = with_failed_ipv6(PRIMARY + STANDBY)
     assert sim.dns(NAME, "AAAA") == (STANDBY_V6,)
@@ -73,6 +74,7 @@ def test_move_to_a_standby_does_not_wait(standby):
     assert published(sim) == standby
 
 
+@pytest.mark.slow
 def test_restart_does_not_begin_the_wait_again():
     sim = with_failed_ipv6(PRIMARY)
     sim.wait(10)
@@ -83,6 +85,7 @@ def test_restart_does_not_begin_the_wait_again():
     assert published(sim) == (PRIMARY_V4,)
 
 
+@pytest.mark.slow
 def test_wait_does_not_extend_the_deadline_of_the_guarantee():
     sim = with_failed_ipv6(PRIMARY)
     sim.refuse_writes(Failure("temporary", "HTTP 500"))

@@ -134,6 +134,7 @@ def wait_for_write_with_slow_commits(sim):
     raise AssertionError("nothing was written")
 
 
+@pytest.mark.slow
 def test_origin_outlasts_a_leader_change_directly_after_the_creation():
     sim = start_sim()
     name = f"new.{DOMAIN}"
@@ -147,6 +148,7 @@ def test_origin_outlasts_a_leader_change_directly_after_the_creation():
     assert "until dnslb deletes them" in released_name_alert(sim, name)[1]
 
 
+@pytest.mark.slow
 def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
     sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0))
     undeclare(sim, WEB)
@@ -173,6 +175,7 @@ def test_addresses_of_a_deleted_name_expire_although_a_released_name_stores_them
     assert storing_names() == []
 
 
+@pytest.mark.slow
 def test_externally_edited_rrset_is_not_deleted():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -195,6 +198,7 @@ def test_deletion_waits_for_a_pause(scope):
     assert published_names(sim) == NAMES[1:]
 
 
+@pytest.mark.slow
 def test_declaring_the_name_again_restarts_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -205,6 +209,7 @@ def test_declaring_the_name_again_restarts_the_time():
     assert published_names(sim) == NAMES
 
 
+@pytest.mark.slow
 def test_time_survives_a_restart():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -215,6 +220,7 @@ def test_time_survives_a_restart():
     assert published_names(sim) == NAMES[1:]
 
 
+@pytest.mark.slow
 def test_wall_clock_does_not_shorten_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -229,6 +235,7 @@ def test_wall_clock_does_not_shorten_the_time():
     assert published_names(sim) == NAMES[1:]
 
 
+@pytest.mark.slow
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -240,6 +247,7 @@ def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
+@pytest.mark.slow
 def test_readings_of_an_earlier_lease_do_not_count():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -278,6 +286,7 @@ def test_nothing_is_deleted_under_another_table(changed_settings):
     assert published_names(sim) == NAMES
 
 
+@pytest.mark.slow
 def test_name_that_was_configured_meanwhile_is_kept():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -292,6 +301,7 @@ def test_name_that_was_configured_meanwhile_is_kept():
     assert published_names(sim) == NAMES
 
 
+@pytest.mark.slow
 def test_name_of_a_removed_source_is_kept():
     sim = start_sim()
     sim.feed(
@@ -302,6 +312,7 @@ def test_name_of_a_removed_source_is_kept():
     assert (published_names(sim), sim.held_ids()) == (NAMES, [])
 
 
+@pytest.mark.slow
 def test_half_of_the_names_need_no_approval_nor_do_later_ones():
     sim = start_sim()
     undeclare(sim, WEB, API)
@@ -339,6 +350,7 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     assert not sim.state.operator.dropped
 
 
+@pytest.mark.slow
 def test_held_deletion_ends_when_the_names_return():
     sim = start_sim()
     undeclare(sim, *NAMES)
@@ -366,6 +378,7 @@ def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     assert sim.dns(WEB) == (IP_A,)
 
 
+@pytest.mark.slow
 def test_drain_covers_a_name_that_is_declared_later():
     sim, new_name = start_sim(), f"new.{DOMAIN}"
     report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IP_B)))
@@ -374,6 +387,7 @@ def test_drain_covers_a_name_that_is_declared_later():
     assert sim.dns(new_name) == (IP_A,)
 
 
+@pytest.mark.slow
 def test_leader_with_another_delete_after_is_not_blamed_for_a_total_outage():
     other_table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0)
     old_settings = settings(name_tables=(other_table,), digest="old")

@@ -60,6 +60,7 @@ def test_lowered_ttl_survives_other_changes_and_a_restart(
     assert drain_and_get_wait_s(restart(sim)) == remaining_s
 
 
+@pytest.mark.slow
 def test_old_ttl_does_not_run_out_before_the_name_servers_stop_serving_it() -> None:
     sim = lowered_ttl_sim(unverified=None)
     sim.wait(600)
@@ -74,6 +75,7 @@ def test_old_ttl_is_stored_before_the_write_is_sent() -> None:
     assert drain_and_get_wait_s(restart(sim)) == 3600
 
 
+@pytest.mark.slow
 def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None:
     sim = lowered_ttl_sim()
     sim.wait(3700)
@@ -115,6 +117,7 @@ def test_ttl_of_an_emptied_rrset_does_not_delay_a_drain_of_the_other_family() ->
     assert drain_and_get_wait_s(sim) == 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_listed", "address", "elapsed_s", "is_kept"),
     [

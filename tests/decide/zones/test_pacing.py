@@ -77,6 +77,7 @@ def test_large_repair_is_spread_over_several_writes() -> None:
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
+@pytest.mark.slow
 def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.publish(LAST_NAME, IP_C, IP_D, ttl=9)
@@ -97,6 +98,7 @@ def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> Non
     assert sim.dns(LAST_NAME) == (IP_D,)
 
 
+@pytest.mark.slow
 def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.publish(LAST_NAME)
@@ -105,6 +107,7 @@ def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     assert sim.dns(LAST_NAME) == (IP_C, IP_D)
 
 
+@pytest.mark.slow
 def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
     capabilities = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
     sim = MeteredSim(

@@ -58,6 +58,7 @@ def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused_names", [NAMES[:1], NAMES[1:3], NAMES[2:]])
 def test_accepted_names_fail_over_within_seconds_despite_refused_names(
     refused_names: list[str],
@@ -111,6 +112,7 @@ def test_retries_back_off_when_all_names_are_refused() -> None:
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_sync_retries_a_refused_name_immediately() -> None:
     sim = rejecting_sim(NAMES[2])
     vote_first_endpoints(sim, "down")
@@ -332,6 +334,7 @@ def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: f
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_refused_addition_never_empties_a_name() -> None:
     sim = address_rejecting_sim(
         (IP_B,), make_balancer(WWW, IP_A, standby_endpoint(IP_B)), w0=(IP_A,)
@@ -342,6 +345,7 @@ def test_refused_addition_never_empties_a_name() -> None:
     assert sim.refusal_count <= 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("accepted_ip", [IP_B, IP_C, IP_D, IP_E])
 def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: str) -> None:
     refused_ips = tuple(ip for ip in (IP_B, IP_C, IP_D, IP_E) if ip != accepted_ip)
@@ -355,6 +359,7 @@ def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: s
     assert sim.dns(WWW) == (accepted_ip,)
 
 
+@pytest.mark.slow
 def test_partial_change_respects_min_published() -> None:
     sim = address_rejecting_sim(
         (IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C, min_published=2), w0=(IP_A, IP_B)
@@ -384,6 +389,7 @@ def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(accepted_na
     assert published_counts(sim) == [1 if name == accepted_name else 2 for name in NAMES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failed_writes", "failed_reads"), [(1, 0), (2, 0), (1, 1)])
 def test_withdrawal_is_retried_promptly_after_a_brief_refusal(
     failed_writes: int, failed_reads: int

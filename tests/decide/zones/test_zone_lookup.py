@@ -93,6 +93,7 @@ def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> No
     assert sim.dns(pending_name) == ()
 
 
+@pytest.mark.slow
 def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     """It does not read; the others' writes reach it with the stored state."""
     sim_settings = settings(make_balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
@@ -173,6 +174,7 @@ def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> Non
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() -> None:
     """It was frozen, edited and thawed."""
     sim = published_sim()
@@ -186,6 +188,7 @@ def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() ->
     assert sim.dns("www.example.org") == ("192.0.2.2",)
 
 
+@pytest.mark.slow
 def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     zone_a, zone_b = "a.example", "b.example"
     lbs = [make_balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]

@@ -131,6 +131,7 @@ async def test_newest_event_is_true_throughout_the_life_of_a_name(seed):
         life.assert_newest_event_is_true()
 
 
+@pytest.mark.slow
 async def test_failure_of_a_standby_that_has_served_before_is_no_failover():
     platform = await published_platform()
     for codes, reason in [
@@ -143,6 +144,7 @@ async def test_failure_of_a_standby_that_has_served_before_is_no_failover():
         assert platform.newest_event().reason == reason
 
 
+@pytest.mark.slow
 async def test_new_leader_claims_no_failover_that_it_did_not_see():
     platform = await published_platform()
     platform.status_by_address = {IP_A: 503}
@@ -154,6 +156,7 @@ async def test_new_leader_claims_no_failover_that_it_did_not_see():
     assert f"DNS has {IP_B}." in platform.newest_event().text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", [{"error": "it is malformed"}, {"hosts": (WEB, f"*.{WEB}")}])
 async def test_good_news_does_not_hide_a_refusal(edit):
     platform = await published_platform()
@@ -171,6 +174,7 @@ async def test_good_news_does_not_hide_a_refusal(edit):
     assert platform.newest_event().reason == "Published"
 
 
+@pytest.mark.slow
 async def test_address_that_waits_for_flap_damping_is_not_called_failing():
     platform = await published_platform()
     for code in (503, 200) * 4:

@@ -106,6 +106,7 @@ class Cluster:
         return [alert.sentence for alert in alerts if alert.kind == "endpoints-from"]
 
 
+@pytest.mark.slow
 async def test_each_stage_of_a_name_gets_one_event(autojump_clock):
     cluster = Cluster()
     async with cluster.recording():

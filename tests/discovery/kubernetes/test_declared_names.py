@@ -65,6 +65,7 @@ def set_path_annotation(kube_namespace, name, path):
     patch_object(kube_namespace, "ingresses", name, metadata={"annotations": {"dnslb/path": path}})
 
 
+@pytest.mark.slow
 async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
     create_ingress(kube_namespace, "web", [WEB_NAME, API, "other.example.net"], IP_A, "10.0.0.1")
     async with make_leader(
@@ -86,6 +87,7 @@ async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
         assert not leader.alert_texts()
 
 
+@pytest.mark.slow
 async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube_namespace):
     other_namespace, labels = (
         KubeNamespace(kube_namespace.server, kube_namespace.admin, kube_namespace.directory),
@@ -113,6 +115,7 @@ async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube_names
         )
 
 
+@pytest.mark.slow
 async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube_namespace):
     create_ingress(kube_namespace, "web", [WEB_NAME], IP_A, annotations={"dnslb/path": "/ready"})
     async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
@@ -130,6 +133,7 @@ async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fix
         )
 
 
+@pytest.mark.slow
 async def test_huge_objects_do_not_fail_the_list(kube_namespace, monkeypatch):
     monkeypatch.setattr(connection, "BYTES_MAX", 100_000)
     for index in range(3):
@@ -156,6 +160,7 @@ async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube_na
         assert not leader.alert_texts()
 
 
+@pytest.mark.slow
 async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_namespace):
     define_httproute_crd(kube_namespace)
     infra_namespace = KubeNamespace(
@@ -236,6 +241,7 @@ async def test_listener_sets_need_a_permission_only_for_their_own_routes(kube_na
         assert leader.addresses_by_label == {"web": [IP_B], "api": [IP_B]}
 
 
+@pytest.mark.slow
 async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube_namespace):
     create_ingress(kube_namespace, "web", [WEB_NAME], "lb.cloud.example")
     create_ingress(kube_namespace, "api", [API], API)

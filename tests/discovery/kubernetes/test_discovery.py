@@ -140,6 +140,7 @@ def create_readable_nodes(kube_namespace: KubeNamespace, count: int) -> tuple[No
     return nodes, kubeconfig
 
 
+@pytest.mark.slow
 async def test_nodes_are_checked_internally_and_published_externally(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -170,6 +171,7 @@ async def test_nodes_are_checked_internally_and_published_externally(
         assert leader.targets == [Target("10.0.0.1", site="ams"), Target("fd00::1", site="ams")]
 
 
+@pytest.mark.slow
 async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
     kube_namespace: KubeNamespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -190,6 +192,7 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
     assert (requested_verbs[:2], requested_verbs.count("watch")) == (["list", "list"], 1)
 
 
+@pytest.mark.slow
 async def test_address_that_moved_from_a_cordoned_node_is_not_drained(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -200,6 +203,7 @@ async def test_address_that_moved_from_a_cordoned_node_is_not_drained(
         await leader.wait_until(lambda: leader.targets == [Target("10.0.0.2", address=IP_A)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
 async def test_status_addresses_are_followed_and_outlive_their_object(
     kube_namespace: KubeNamespace, resource: str
@@ -225,6 +229,7 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
         assert leader.addresses == [IP_A, IP_C]
 
 
+@pytest.mark.slow
 async def test_empty_result_keeps_the_last_nodes(kube_namespace: KubeNamespace) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     async with running_leader(nodes.url, kubeconfig) as leader:
@@ -237,6 +242,7 @@ async def test_empty_result_keeps_the_last_nodes(kube_namespace: KubeNamespace) 
         assert leader.addresses == [IP_A]
 
 
+@pytest.mark.slow
 async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
     kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -252,6 +258,7 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
         assert "select fewer nodes" in leader.alert_text
 
 
+@pytest.mark.slow
 async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_another(
     kube_namespace: KubeNamespace, requested_verbs: list[str]
 ) -> None:
@@ -292,6 +299,7 @@ async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
         await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert_text)
 
 
+@pytest.mark.slow
 async def test_missing_watch_permission_is_reported_while_lists_keep_working(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -309,6 +317,7 @@ async def test_missing_watch_permission_is_reported_while_lists_keep_working(
         await leader.wait_until(lambda: not leader.alert_text)
 
 
+@pytest.mark.slow
 async def test_expired_version_causes_a_new_list_and_no_alert(
     kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -341,6 +350,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     assert (statuses, any(failures)) == ([410], False)
 
 
+@pytest.mark.slow
 async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -363,6 +373,7 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(
             await leader.wait_until(lambda: leader.addresses == [IP_B] and not leader.alert_text)
 
 
+@pytest.mark.slow
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
     kube_namespace: KubeNamespace, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -397,6 +408,7 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
         assert (requested_verbs.count("list"), leader.alert_text) == (list_count, "")
 
 
+@pytest.mark.slow
 async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     kube_namespace: KubeNamespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -429,6 +441,7 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
         await leader.wait_until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert_text)
 
 
+@pytest.mark.slow
 async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -456,6 +469,7 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
         await leader.wait_until(lambda: "has no context 'typo'" in leader.alert_text)
 
 
+@pytest.mark.slow
 async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: KubeNamespace) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 4)
     taint_keys = (
@@ -477,6 +491,7 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: Kub
         ]
 
 
+@pytest.mark.slow
 async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -537,6 +552,7 @@ async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
         )
 
 
+@pytest.mark.slow
 async def test_address_without_a_host_name_is_reported_for_a_cname(
     kube_namespace: KubeNamespace,
 ) -> None:

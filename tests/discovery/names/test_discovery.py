@@ -131,6 +131,7 @@ async def test_file_that_is_rewritten_with_the_same_content_is_used(autojump_clo
         assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
 
 
+@pytest.mark.slow
 async def test_file_whose_content_keeps_changing_raises_a_warning_until_it_is_used(
     autojump_clock, names_file
 ):
@@ -148,6 +149,7 @@ async def test_file_whose_content_keeps_changing_raises_a_warning_until_it_is_us
         assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
 
 
+@pytest.mark.slow
 async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_file, monkeypatch):
     names_file.write(target_group("web", IP_A))
     async with make_leader(names_file).run_as_leader() as leader:
@@ -259,6 +261,7 @@ async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addre
         assert len(leader.reports) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disturbance", ["lapse", "unreadable source"])
 async def test_address_that_a_host_name_lost_expires_despite(
     autojump_clock, names_file, disturbance

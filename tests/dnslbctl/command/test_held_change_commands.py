@@ -49,6 +49,7 @@ def held_ids(sim: ControllerSim) -> list[str]:
     return [change_id for change_id in ids if change_id not in sim.status.operator.dropped]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["approve", "drop"])
 def test_obsolete_ids_are_named_and_do_not_block_the_others(
     sim: ControllerSim, kind: str, capsys: Output
@@ -62,6 +63,7 @@ def test_obsolete_ids_are_named_and_do_not_block_the_others(
     assert "no held change has the ids 00000000, 11111111; they may" in output.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", [OBSOLETE_IDS[0], "a.example"])
 def test_other_changes_stay_held_if_nothing_valid_is_named(
     sim: ControllerSim, subject: str, capsys: Output

@@ -42,6 +42,7 @@ def drained(subject, name_count=6):
     return sim
 
 
+@pytest.mark.slow
 def test_failed_machine_is_one_row_and_counts_once(serve, cli):
     serve(named_servers(6, *WEB2))
     rows = [line.split()[:3] for line in lines_of(cli, "servers")[1:]]
@@ -51,6 +52,7 @@ def test_failed_machine_is_one_row_and_counts_once(serve, cli):
     assert sum("6 names -web2 " in line for line in lines_of(cli, "changes", "--all")) == 1
 
 
+@pytest.mark.slow
 def test_row_says_that_only_one_family_is_down_even_with_a_filter(serve, cli):
     serve(named_servers(6, V6))
     _, row = lines_of(cli, "servers", "--state", "down")
@@ -59,6 +61,7 @@ def test_row_says_that_only_one_family_is_down_even_with_a_filter(serve, cli):
     assert "6 of 6 IPv6 only: " in row
 
 
+@pytest.mark.slow
 def test_piped_tables_and_json_stay_per_address(serve, cli):
     serve(drained("web2"), width=None)
     assert [line.split()[0] for line in lines_of(cli, "servers")[1:3]] == [V4, V6]
@@ -68,6 +71,7 @@ def test_piped_tables_and_json_stay_per_address(serve, cli):
         assert {e["address"]: e["server_name"] for e in entries} == dict.fromkeys(WEB2, "web2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("subject", "label"), [("web2", "web2"), (V4, f"web2 ({V4})")])
 def test_drain_is_one_line_that_shows_if_it_covers_half_a_machine(serve, cli, subject, label):
     serve(drained(subject, 12))
@@ -77,6 +81,7 @@ def test_drain_is_one_line_that_shows_if_it_covers_half_a_machine(serve, cli, su
     assert row.startswith(f"drained {label} in 12 names, by kim")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "cached_s", "is_safe"),
     [("web2", {V4: 0, V6: 0}, True), ("web2", {V4: 0, V6: 9}, False), (V4, {V4: 0}, False)],
@@ -88,6 +93,7 @@ def test_machine_is_safe_to_stop_only_if_every_address_is(serve, cli, subject, c
     assert ("of 6 safe to stop" in row and "stop in" not in row) == is_safe
 
 
+@pytest.mark.slow
 def test_suggested_approval_covers_both_families(serve, cli):
     served = serve(named_servers(6, *WEB2, *MACHINES["web3"], max_withdraw=0.0), width=200)
     assert "approve --withdrawals web2 web3" in " ".join(lines_of(cli, "changes"))

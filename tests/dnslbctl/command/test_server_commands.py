@@ -33,6 +33,7 @@ def use_terminal(monkeypatch):
     monkeypatch.setattr(CommandSession, "terminal", terminal)
 
 
+@pytest.mark.slow
 def test_servers_lists_the_failed_ones_first(served, cli):
     exit_code, output, _ = cli.ctl("servers")
     rows = [line.split() for line in output.splitlines()[1:]]
@@ -41,6 +42,7 @@ def test_servers_lists_the_failed_ones_first(served, cli):
     assert all(row[4:7] == ["6", "of", "6"] for row in rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "addresses"),
     [
@@ -62,11 +64,13 @@ def test_unknown_site_is_an_error(served, cli):
     assert "unknown site 'fra'" in error
 
 
+@pytest.mark.slow
 def test_client_returns_the_same_servers(served, cli):
     servers = Client(str(served.daemon.path), 10.0).servers().value
     assert servers == json.loads(cli.ctl("servers", "--json")[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [6, pytest.param(135, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("subject", ["all", FAILED[0]])
 def test_all_withdrawals_are_approved_however_many(served, cli, subject, name_count):
@@ -76,6 +80,7 @@ def test_all_withdrawals_are_approved_however_many(served, cli, subject, name_co
     assert served.published() == {HEALTHY}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -92,6 +97,7 @@ def test_refused_bulk_approval_sends_nothing(served, cli, arguments, message):
     assert served.commands == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", ["all", FAILED[0]])
 def test_bulk_approval_is_limited_to_the_given_load_balancer(served, cli, subject):
     arguments = (subject, "--lb", "N001.example.org.", "--yes")
@@ -101,11 +107,13 @@ def test_bulk_approval_is_limited_to_the_given_load_balancer(served, cli, subjec
     assert [lb.name for lb in views if lb.published == (HEALTHY,)] == ["n001.example.org"]
 
 
+@pytest.mark.slow
 def test_empty_load_balancer_name_approves_nothing(served, cli):
     assert cli.ctl("approve", "--withdrawals", "all", "--lb", "", "--yes")[0] != 0
     assert served.commands == []
 
 
+@pytest.mark.slow
 def test_only_the_ids_that_were_shown_are_approved(served, cli, monkeypatch):
     status = served.sim.status
     late_change, *shown = (change for change in status.changes if change.state == "held")
@@ -116,6 +124,7 @@ def test_only_the_ids_that_were_shown_are_approved(served, cli, monkeypatch):
     assert served.undecided_ids() == [late_change.id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"hold": "adoption"}, {"after": ()}, {"dropped": True}])
 def test_adoption_deletion_and_rejected_change_are_never_approved(served, cli, fields):
     status = served.sim.status
@@ -126,6 +135,7 @@ def test_adoption_deletion_and_rejected_change_are_never_approved(served, cli, f
     assert served.undecided_ids() == [special.id]
 
 
+@pytest.mark.slow
 def test_approving_an_address_without_the_flag_suggests_it(served, cli):
     exit_code, error = cli.run_ctl_expecting_error("approve", FAILED[0])
     assert exit_code == 1
@@ -133,12 +143,14 @@ def test_approving_an_address_without_the_flag_suggests_it(served, cli):
     assert len(served.undecided_ids()) == 6
 
 
+@pytest.mark.slow
 def test_drop_says_that_clients_keep_the_address_and_does_not_ask(served, cli):
     exit_code, output, _ = cli.ctl("drop", served.undecided_ids()[0])
     assert exit_code == 0
     assert f"clients will keep getting {FAILED[0]}" in output
 
 
+@pytest.mark.slow
 def test_changes_are_folded_only_on_a_terminal(served, cli, monkeypatch):
     ids = served.undecided_ids()
     redirected = cli.ctl("changes")[1]
@@ -150,6 +162,7 @@ def test_changes_are_folded_only_on_a_terminal(served, cli, monkeypatch):
     assert f"dnslbctl approve --withdrawals {' '.join(FAILED)}" in " ".join(folded.split())
 
 
+@pytest.mark.slow
 def test_incidents_say_when_there_is_no_history(served, cli):
     exit_code, output, error = cli.ctl("incidents")
     assert exit_code == 0
@@ -157,6 +170,7 @@ def test_incidents_say_when_there_is_no_history(served, cli):
     assert "journal (event history on disk) is disabled" in error
 
 
+@pytest.mark.slow
 def test_piped_incidents_point_to_servers_on_standard_error(served, cli):
     _, output, error = cli.ctl("incidents")
     assert "dnslbctl servers" in error
@@ -175,6 +189,7 @@ def log_failures(served):
         served.daemon.fake_ops.append_log(LogEntry(86400, "verdict", text + suffix, fields))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "names"),
     [([], "6 names"), ([FAILED[0]], "6 names"), (["n001"], "5+ names"), (["-n", "2"], "5+ names")],
@@ -185,6 +200,7 @@ def test_count_of_incomplete_events_is_a_lower_bound(served, cli, monkeypatch, a
     assert f"down, in {names}" in cli.ctl("events", *arguments)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [[], ["--expand"]])
 def test_events_of_a_period_show_their_date(served, cli, monkeypatch, flags):
     log_failures(served)
@@ -193,6 +209,7 @@ def test_events_of_a_period_show_their_date(served, cli, monkeypatch, flags):
     assert cli.ctl("events", FAILED[0], *period, *flags)[1].startswith("1970-01-02")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("overrides",), ("why", FAILED[0])])
 def test_names_of_one_server_are_folded_only_on_a_terminal(served, cli, monkeypatch, command):
     served.sim.command("drain", FAILED[0])
@@ -207,6 +224,7 @@ def test_names_of_one_server_are_folded_only_on_a_terminal(served, cli, monkeypa
     assert len(json.loads(cli.ctl(*command, "--json")[1])) == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "clear"])
 def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monkeypatch, kind):
     bodies = []
@@ -224,6 +242,7 @@ def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monke
     assert [command.keep_others for command in served.commands] == [False, True]
 
 
+@pytest.mark.slow
 def test_drain_without_wait_points_to_the_countdown_in_servers(served, cli):
     drain = ("drain", FAILED[0], "--reason", "reboot")
     assert cli.ctl(*drain)[1].count("cached answers") == 1
@@ -235,6 +254,7 @@ def test_drain_without_wait_points_to_the_countdown_in_servers(served, cli):
     assert f"{FAILED[0]}: safe to stop in 51s" in cli.ctl("status")[1]
 
 
+@pytest.mark.slow
 def test_removed_address_stays_visible_while_it_is_cached(served, cli, monkeypatch):
     served.remove(FAILED[0], cached_s=51)
     assert f"{FAILED[0]}: may be cached for 51s" in cli.ctl("status")[1]
@@ -247,6 +267,7 @@ def test_removed_address_stays_visible_while_it_is_cached(served, cli, monkeypat
     assert all(text in row for text in (FAILED[0], "removed", "0 of 6", "may be cached for 51s"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("addresses", "expected"), [(FAILED[:1], f"{FAILED[0]} in 6 names"), (FAILED, "2 servers, ")]
 )
@@ -260,6 +281,7 @@ def test_status_counts_a_flapping_server_once(served, cli, addresses, expected):
     assert json.loads(cli.ctl("status", "--json")[1])["flapping"]["addresses"] == 6 * len(addresses)
 
 
+@pytest.mark.slow
 def test_status_says_so_if_the_stop_advice_is_late(served, cli, monkeypatch):
     served.sim.command("drain", FAILED[0])
     served.daemon.fake_ops.set_status(served.sim.status)

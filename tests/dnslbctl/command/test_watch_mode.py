@@ -156,6 +156,7 @@ def test_error_on_the_first_request_exits_immediately(
     assert scripted_daemon.run(*args.split(), "--watch", then=[]) == exit_code
 
 
+@pytest.mark.slow
 def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", UP_STATUS) as daemon:
         session = TerminalSession(daemon, "endpoints", "--watch")

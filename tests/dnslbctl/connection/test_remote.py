@@ -56,6 +56,7 @@ def issue_cert_flags(pki: Pki, role: Role, name: str = "") -> list[str]:
 # ------------------------------------------------------------------------------ with certificates
 
 
+@pytest.mark.slow
 def test_operator_role_can_read_and_send_commands(
     member: FakeMember, pki: Pki, cli: CliRunner
 ) -> None:
@@ -94,6 +95,7 @@ def test_other_roles_have_read_only_or_no_access(
     assert len(member.fake_ops.cluster_commands) == int(may_read)
 
 
+@pytest.mark.slow
 def test_client_certificate_rejected_by_the_member_is_reported(
     member: FakeMember, pki: Pki, cli: CliRunner, tmp_path: Path
 ) -> None:
@@ -119,6 +121,7 @@ def test_client_certificate_rejected_by_the_member_is_reported(
     assert member.fake_ops.commands == []
 
 
+@pytest.mark.slow
 def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_path: Path) -> None:
     old_pki = Pki(tmp_path / "old", age_days=9)
     server_cert = old_pki.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
@@ -144,6 +147,7 @@ def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_pa
         assert err.endswith(f"at {expired_member.address}: its certificate has expired\n")
 
 
+@pytest.mark.slow
 def test_untrusted_member_certificate_is_rejected(
     member: FakeMember, pki: Pki, cli: CliRunner, tmp_path: Path
 ) -> None:
@@ -172,6 +176,7 @@ def test_untrusted_member_certificate_is_rejected(
         assert other_member.fake_ops.commands == []
 
 
+@pytest.mark.slow
 def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, cli: CliRunner) -> None:
     context = server_context(pki.issue_member_certificate("cut-off"))
     response = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n\r\n[]"
@@ -238,6 +243,7 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         assert reason in err
 
 
+@pytest.mark.slow
 def test_world_readable_key_gives_one_warning(member: FakeMember, pki: Pki, cli: CliRunner) -> None:
     flags = ["--address", member.address, *issue_cert_flags(pki, "viewer", "erin")]
     key_file = pki.directory / "erin.key"

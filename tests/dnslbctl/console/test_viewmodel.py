@@ -6,6 +6,8 @@ import random
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from dnslb.api.messages import WATCH_ROW
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
 from dnslb.model.operator_commands import OperatorState, Override
@@ -66,6 +68,7 @@ def model_contents(model: ViewModel) -> object:
     )
 
 
+@pytest.mark.slow
 def test_applying_deltas_equals_fresh_snapshot() -> None:
     rng = random.Random(7)
     status: Status = make_status(*(random_lb_view(i, rng) for i in range(5)))

@@ -40,6 +40,7 @@ def test_axis_shows_the_time_at_which_an_outage_began(span_s, label):
     assert len(lines[0]) == len(lines[1])
 
 
+@pytest.mark.slow
 def test_bars_and_axis_fit_the_terminal():
     for width in range(60, 161):
         assert max(map(len, server_page(7 * 86400, width))) <= width

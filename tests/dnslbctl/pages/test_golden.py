@@ -128,6 +128,7 @@ def get_sample_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Call
         assert daemon.errors == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", GOLDEN_PAGES, ids=lambda page: page.name)
 def test_output_matches_the_golden_file(
     page: GoldenPage,

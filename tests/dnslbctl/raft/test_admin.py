@@ -110,6 +110,7 @@ def test_refusal_is_logged_in_the_response_error_field(
     assert normalized_log(err).endswith(f"rpc error: {refusal}\n")
 
 
+@pytest.mark.slow
 def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
     pki = Pki(tmp_path / "pki")
     viewer_options = tls_flags(pki.issue(CertificateRequest("eve", "viewer")))
@@ -185,6 +186,7 @@ raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 """
 
 
+@pytest.mark.slow
 def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     """The commands in the Go program's README."""
     member = FakeMember(tmp_path / "s", fake_ops=FakeOperations(make_status()), port=free_port())
@@ -208,6 +210,7 @@ def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     assert (process.returncode, stdout) == (0, "Response: index:  3\n2\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("redirection", "expected_count"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
 )

@@ -36,6 +36,7 @@ def make_terminal(
     return Terminal(width=width, colour=use_colour, unicode=use_unicode)
 
 
+@pytest.mark.slow
 @given(ANY_TEXT)
 def test_plain_removes_all_control_characters(text: str) -> None:
     sanitized_text = sanitize(text)
@@ -98,6 +99,7 @@ def test_counts_and_address_lists_are_formatted() -> None:
     assert address_list(["192.0.2.1", "192.0.2.2"]) == "192.0.2.1, 192.0.2.2"
 
 
+@pytest.mark.slow
 @given(st.text(st.characters(exclude_categories=("Cc", "Cs", "Cf"))), st.integers(1, 50))
 def test_wrapped_lines_fit_or_are_one_word(text: str, width: int) -> None:
     lines = wrap(text, width)
@@ -114,6 +116,7 @@ def test_cell_width_accounts_for_wide_and_combining_characters() -> None:
 CELL_TEXT_STRATEGY = st.text("ab c日\x1b", max_size=12)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(CELL_TEXT_STRATEGY, CELL_TEXT_STRATEGY, st.text("ab c", max_size=80)), min_size=1

@@ -42,6 +42,7 @@ async def test_resigned_instance_yields_the_lease_and_competes_again_later(
         assert member_a.lease.term == 3
 
 
+@pytest.mark.slow
 async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -156,6 +157,7 @@ async def test_resignation_back_off_resets_after_a_stable_period(
         assert logged_backoffs == ["10", "20", "10"]
 
 
+@pytest.mark.slow
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:

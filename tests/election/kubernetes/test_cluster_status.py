@@ -25,6 +25,7 @@ def cluster_of(member: Member, *, is_participant: bool = True) -> KubernetesClus
     )
 
 
+@pytest.mark.slow
 async def test_cluster_view_shows_the_lease_holder_and_this_instance(
     autojump_clock: MockClock,
 ) -> None:
@@ -60,6 +61,7 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_resigned_or_non_participating_instance_is_shown_as_standby(
     autojump_clock: MockClock,
 ) -> None:

@@ -29,6 +29,7 @@ def api_server() -> InMemoryApiServer:
     return InMemoryApiServer()
 
 
+@pytest.mark.slow
 async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -67,6 +68,7 @@ async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
         assert successor.api_client.requested_verbs.count("replace") == 1, "no slow polling"
 
 
+@pytest.mark.slow
 async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -89,6 +91,7 @@ async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
             assert member_b.holds_lease()
 
 
+@pytest.mark.slow
 async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -119,6 +122,7 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
         assert lease_spec(api_server)["leaseDurationSeconds"] == 1
 
 
+@pytest.mark.slow
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -129,6 +133,7 @@ async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
         assert trio.current_time() - shutdown_at < 1.5
 
 
+@pytest.mark.slow
 async def test_follower_shutdown_does_not_affect_the_leader(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -142,6 +147,7 @@ async def test_follower_shutdown_does_not_affect_the_leader(
         assert member_a.holds_lease()
 
 
+@pytest.mark.slow
 async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -164,6 +170,7 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
         assert holder.lease.term == 1, "nobody else had it"
 
 
+@pytest.mark.slow
 async def test_single_failed_call_raises_no_alert(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -182,6 +189,7 @@ async def test_single_failed_call_raises_no_alert(
         assert holder.holds_lease()
 
 
+@pytest.mark.slow
 async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -196,6 +204,7 @@ async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
         assert holder.holds_lease()
 
 
+@pytest.mark.slow
 async def test_manual_metadata_edit_does_not_interrupt_the_lease(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -240,6 +249,7 @@ async def test_throttled_elector_honors_retry_after(
         assert member.api_client.requested_verbs == ["read"] * 3
 
 
+@pytest.mark.slow
 async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:

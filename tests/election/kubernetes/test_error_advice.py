@@ -107,6 +107,7 @@ def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
         assert expected_advice in advice_for_error(error, NAMESPACE)
 
 
+@pytest.mark.slow
 async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
     """The errors come from real calls: a refused connection, an invalid token, a missing
     permission.

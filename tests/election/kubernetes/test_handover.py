@@ -66,6 +66,7 @@ def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec_fie
     assert election.next_call(now_at(1)) == Wait(1016.0)
 
 
+@pytest.mark.slow
 async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(autojump_clock):
     async with running_holder(InMemoryApiServer()) as holder:
         holder.api_client.is_cut_off, holder.workers.quiesce_delay_s = True, 3.0

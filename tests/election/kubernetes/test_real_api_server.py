@@ -44,6 +44,7 @@ async def test_lease_can_be_created_replaced_and_watched(kube_namespace: KubeNam
     await client.aclose()
 
 
+@pytest.mark.slow
 async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: KubeNamespace) -> None:
     harness = ConfigMapStoreHarness()
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
@@ -76,6 +77,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: KubeNa
     await client.aclose()
 
 
+@pytest.mark.slow
 async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(
     kube_namespace: KubeNamespace,
 ) -> None:

@@ -150,6 +150,7 @@ async def test_idle_holder_rewrites_a_lost_configmap(
         assert holder.alerts.raised_alerts == []
 
 
+@pytest.mark.slow
 async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -162,6 +163,7 @@ async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_
         assert kube_namespace.get("ConfigMap", NAME) is None
 
 
+@pytest.mark.slow
 async def test_successor_writes_back_what_a_restored_backup_lacks(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -202,6 +204,7 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
             )
 
 
+@pytest.mark.slow
 async def test_backup_restored_while_no_instance_runs_is_used(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -214,6 +217,7 @@ async def test_backup_restored_while_no_instance_runs_is_used(
     assert await state_after_restart(kube_namespace) == state_after(PAUSE)
 
 
+@pytest.mark.slow
 async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: KubeNamespace) -> None:
     async with (
         running_replica(kube_namespace, "a") as first_replica,
@@ -226,6 +230,7 @@ async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: KubeNa
         assert await second_replica.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
 
 
+@pytest.mark.slow
 async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -269,6 +274,7 @@ async def test_write_denied_by_rbac_points_to_the_role(
     await client.aclose()
 
 
+@pytest.mark.slow
 async def test_immutable_configmap_is_critical_until_it_is_deleted(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -289,6 +295,7 @@ async def test_immutable_configmap_is_critical_until_it_is_deleted(
     assert await state_after_restart(kube_namespace) == state_after(DRAIN)
 
 
+@pytest.mark.slow
 async def test_configmap_of_another_application_is_not_overwritten(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -300,6 +307,7 @@ async def test_configmap_of_another_application_is_not_overwritten(
         assert read_configmap(kube_namespace)["data"] == {"dnslb.toml": "debug = true"}
 
 
+@pytest.mark.slow
 async def test_empty_configmap_made_by_hand_needs_no_create_permission(
     kube_namespace: KubeNamespace,
 ) -> None:

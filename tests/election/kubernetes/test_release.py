@@ -126,6 +126,7 @@ def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() 
     expect_write(election, 30, "renew")
 
 
+@pytest.mark.slow
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
     start_named: StartNamed,
 ) -> None:

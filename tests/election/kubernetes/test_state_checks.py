@@ -45,6 +45,7 @@ async def test_one_failed_probe_raises_no_alert(
         assert len(holder.api_client.calls) < 30
 
 
+@pytest.mark.slow
 async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
     autojump_clock: MockClock,
 ) -> None:

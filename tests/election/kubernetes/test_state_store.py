@@ -474,6 +474,7 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     )
 
 
+@pytest.mark.slow
 def test_facts_that_do_not_fit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dnslb.election.kubernetes.configmap_codec.STATE_BYTES_MAX", 4096)
     rng = random.Random(2)

@@ -83,6 +83,7 @@ async def test_watch_ignores_other_objects(kube_namespace: KubeNamespace) -> Non
             assert second_change.payload == {"state": "y"}
 
 
+@pytest.mark.slow
 async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path: Path) -> None:
     """Nothing is lost between the two, and nothing is listed again."""
     async with running_api(tmp_path) as kube_api:
@@ -107,6 +108,7 @@ async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: 
         assert request_verbs(kube_api).count("watch") <= 5
 
 
+@pytest.mark.slow
 async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.bookmark_interval_s, kube_api.api.watch_s_max = 0.02, 0.5
@@ -198,6 +200,7 @@ async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
         assert request_verbs(kube_api)[:7] == ["list", "watch"] * 3 + ["list"]
 
 
+@pytest.mark.slow
 async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         for body in (b"{}", b'{"kind":"LeaseList","metadata":{"resourceVersion":"1"}}'):

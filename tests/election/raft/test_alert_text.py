@@ -218,6 +218,7 @@ async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
         assert daemon_a.advice["raft-refused", "b"] == alert_text.OTHER_CLUSTER_ADVICE
 
 
+@pytest.mark.slow
 async def test_no_leader_alert_states_a_shared_cause_once(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -250,6 +251,7 @@ async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
                 assert not alert_kinds & {"raft-silent", "raft-no-reserve"}
 
 
+@pytest.mark.slow
 async def test_adding_an_unreachable_member_advises_starting_it(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -138,6 +138,7 @@ async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
         assert "(quorum 2)" in alert_text
 
 
+@pytest.mark.slow
 async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -153,6 +154,7 @@ async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
         assert await daemon_a.member.elector.confirm_leadership(stored_boot) is not None
 
 
+@pytest.mark.slow
 async def test_lease_expires_unless_it_is_renewed(autojump_clock: Clock, tmp_path: Path) -> None:
     """It does not wait until the leader notices the missing replies, which is later."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
@@ -192,6 +194,7 @@ async def test_state_is_published_before_the_lease(
         assert publish_order == ["state", "lease"]
 
 
+@pytest.mark.slow
 async def test_new_leader_is_elected_after_the_leader_fails(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -210,6 +213,7 @@ async def test_new_leader_is_elected_after_the_leader_fails(
 # ------------------------------------------------------------------------------------ handing over
 
 
+@pytest.mark.slow
 async def test_writers_are_stopped_before_leadership_is_transferred(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -227,6 +231,7 @@ async def test_writers_are_stopped_before_leadership_is_transferred(
         assert (await cluster.wait_for_lease_holder()).name == successor
 
 
+@pytest.mark.slow
 async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -241,6 +246,7 @@ async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
         await daemon_a.member.store.propose((decisions_change("1"),))
 
 
+@pytest.mark.slow
 async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -278,6 +284,7 @@ async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later
         assert "resigned" in dict(daemon_a.events)
 
 
+@pytest.mark.slow
 async def test_a_wall_clock_that_is_set_drops_the_lease_for_a_moment(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -293,6 +300,7 @@ async def test_a_wall_clock_that_is_set_drops_the_lease_for_a_moment(
 # ------------------------------------------------------------------------------ what is replicated
 
 
+@pytest.mark.slow
 async def test_followers_publish_the_state_that_the_leader_committed(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -307,6 +315,7 @@ async def test_followers_publish_the_state_that_the_leader_committed(
         assert len(daemon_a.states) == state_count, "the one who proposed was answered"
 
 
+@pytest.mark.slow
 async def test_a_follower_proposes_nothing(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         with pytest.raises(StoreError, match="nothing was changed"):
@@ -350,6 +359,7 @@ async def test_uncertain_proposal_that_commits_later_is_published(
         assert published_state(daemon_a).checkpoint.owned[RRSET_KEY].values == ("1",)
 
 
+@pytest.mark.slow
 async def test_new_leader_publishes_the_state_before_it_gets_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -360,6 +370,7 @@ async def test_new_leader_publishes_the_state_before_it_gets_the_lease(
         assert published_state(successor) == state
 
 
+@pytest.mark.slow
 async def test_down_member_does_not_block_new_command_versions_after_others_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -379,6 +390,7 @@ async def test_down_member_does_not_block_new_command_versions_after_others_rest
         assert state.checkpoint.precedent.digest == "d2"
 
 
+@pytest.mark.slow
 async def test_member_of_an_older_release_does_not_block_commits(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -416,6 +428,7 @@ async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
         assert not leader.member.knows_marker("example.net")
 
 
+@pytest.mark.slow
 async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

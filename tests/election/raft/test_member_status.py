@@ -24,6 +24,7 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 Clock = trio.testing.MockClock
 
 
+@pytest.mark.slow
 async def test_every_member_shows_the_reachability_and_lag_of_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -57,6 +58,7 @@ async def test_every_member_shows_the_reachability_and_lag_of_all_members(
         assert [reachability_and_lag(daemon_b, name)[0] for name in "abc"] == [False, True, False]
 
 
+@pytest.mark.slow
 async def test_peer_with_an_open_but_silent_connection_is_not_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -92,6 +94,7 @@ async def test_without_a_leader_responding_peers_are_shown_as_reachable(
         assert is_reachable_by_id == {"a": True, "b": True, "c": False, "d": False, "e": False}
 
 
+@pytest.mark.slow
 async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

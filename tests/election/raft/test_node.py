@@ -41,6 +41,7 @@ async def test_members_join_replicate_and_survive_a_leader_failure(autojump_cloc
         )
 
 
+@pytest.mark.slow
 async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         node = leader.node
@@ -66,6 +67,7 @@ async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clo
         assert sorted(map(int, leader.state_machine.applied_commands)) == list(range(100))
 
 
+@pytest.mark.slow
 async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (_, leader):
         node = leader.node

@@ -114,6 +114,7 @@ def test_checks_that_share_a_url_keep_their_own_votes(
     assert [comparison for comparison in comparisons if comparison.replay_delay_s is None] == []
 
 
+@pytest.mark.slow
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
     sim = ControllerSim(settings(make_balancer(NAMES[0], *HOSTS_BY_NAME[NAMES[0]])))
     attach_recorder(sim, tmp_path, "0").start()
@@ -157,6 +158,7 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None
     ] * len(edits)
 
 
+@pytest.mark.slow
 def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
     name = NAMES[0]
     sim = ControllerSim(settings(make_balancer(name, *HOSTS_BY_NAME[name])))

@@ -84,6 +84,7 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run_c
     assert exit_code == 0
 
 
+@pytest.mark.slow
 def test_replay_with_longer_down_after_skips_short_outage(sim, run_command) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)
@@ -98,6 +99,7 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run_command) -> N
     assert withdrawal["replayed_at"] is None
 
 
+@pytest.mark.slow
 def test_missing_journal_is_reported_with_its_directory(run_command, tmp_path) -> None:
     state_dir_option = f"--state-dir={tmp_path / 'unused'}"
     for command_module, *argv in ((simulate, "--down", "site:fra"), (replay,)):

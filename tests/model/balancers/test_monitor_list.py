@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+import pytest
+
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -20,6 +22,7 @@ def random_list(rng):
     return MonitorList(tuple(replace(m) if rng.random() < 0.1 else m for m in monitors))
 
 
+@pytest.mark.slow
 def test_each_monitor_is_found_in_the_other_list_or_points_past_its_end():
     rng = random.Random(1)
     for _ in range(1000):

@@ -57,6 +57,7 @@ def test_name_without_unambiguous_dns_form_is_rejected(text: str, reason: str) -
     assert len(str(exc_info.value).splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_idna_is_imported_only_for_non_ascii_names() -> None:
     """They take 13 MB, and more than all the rest of this module to import."""
     script = "import sys; from dnslb.model.names import to_name; to_name('a.example'); "

@@ -59,6 +59,7 @@ async def start_resolver(nursery: trio.Nursery, *addresses: str) -> SystemResolv
     return SystemResolver(conf, server.port)
 
 
+@pytest.mark.slow
 async def test_large_responses_are_processed_across_event_loop_iterations(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,6 +35,7 @@ IP_A, IP_B, IPV6_ADDRESS = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 IP_C = "192.0.2.9"
 
 
+@pytest.mark.slow
 async def test_records_are_resolved_and_errors_are_not_treated_as_empty(
     start_named: StartNamed,
 ) -> None:

@@ -145,6 +145,7 @@ CNAME_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
 UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
 
 
+@pytest.mark.slow
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign_request(encode_query(WWW, "A", 7), DNSLB_TSIG_KEY.signer, now)
@@ -289,6 +290,7 @@ def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> N
     assert match_count > 250
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=20), max_size=5))
 def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> None:
     name = dns.name.Name([*labels, b""])

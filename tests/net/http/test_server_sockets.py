@@ -175,6 +175,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
     assert httpd.errors == []
 
 
+@pytest.mark.slow
 async def test_client_without_valid_certificate_is_disconnected(
     server_tls_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
 ) -> None:

@@ -83,6 +83,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
         assert [request.status for request in kube_api.api.requests] == [201, 200]
 
 
+@pytest.mark.slow
 async def test_rejected_token_is_reloaded_even_if_no_file_seems_changed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -95,6 +96,7 @@ async def test_rejected_token_is_reloaded_even_if_no_file_seems_changed(
         assert [request.status for request in kube_api.api.requests] == [404, 401, 404]
 
 
+@pytest.mark.slow
 async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         client = kube_api.make_client()
@@ -107,6 +109,7 @@ async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -
         assert [request.status for request in kube_api.api.requests] == [401] * 4
 
 
+@pytest.mark.slow
 async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         tls_files = kube_api.client_files.authority.issue("dns", common_name="robot")

@@ -61,6 +61,7 @@ async def test_embedded_ca_survives_a_cleaned_tmp(
     assert await is_accepted(session)
 
 
+@pytest.mark.slow
 async def test_damaged_kubeconfig_does_not_prevent_a_reconnect(session, kubeconfig, caplog):
     assert await is_accepted(session)
     kubeconfig.write_text("users: [")

@@ -135,6 +135,7 @@ async def multi_zone_harness(
     return harness
 
 
+@pytest.mark.slow
 async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -185,6 +186,7 @@ async def test_without_watch_zones_are_written_one_by_one(autodns_harness: AutoD
     assert sorted(harness.calls) == ["GET"] * 4 + ["PATCH"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nests_results", [False, True])
 async def test_bulk_results_are_evaluated_per_zone(
     multi_zone_harness: MultiZoneHarness, nests_results: bool
@@ -223,6 +225,7 @@ async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
     assert multi_zone_harness.unconfirmed_zone_count == 0
 
 
+@pytest.mark.slow
 async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -248,6 +251,7 @@ async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
     assert "/bulk/zone" not in {request.path for request in multi_zone_harness.api.requests}
 
 
+@pytest.mark.slow
 async def test_rejected_bulk_call_raises_warning_until_reload(
     multi_zone_harness: MultiZoneHarness, nursery: trio.Nursery
 ) -> None:
@@ -268,6 +272,7 @@ async def test_rejected_bulk_call_raises_warning_until_reload(
     assert "5" in multi_zone_harness.calls
 
 
+@pytest.mark.slow
 async def test_domainsafe_zone_is_excluded_from_bulk_call(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -284,6 +289,7 @@ async def test_domainsafe_zone_is_excluded_from_bulk_call(
     )
 
 
+@pytest.mark.slow
 async def test_zone_last_read_under_another_lease_is_reread_before_write(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -294,6 +300,7 @@ async def test_zone_last_read_under_another_lease_is_reread_before_write(
     assert multi_zone_harness.calls == ["GET"] * 5 + ["5"]
 
 
+@pytest.mark.slow
 async def test_markers_taken_by_newer_writer_abort_the_batch(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -304,6 +311,7 @@ async def test_markers_taken_by_newer_writer_abort_the_batch(
     assert "PATCH" not in multi_zone_harness.api.methods
 
 
+@pytest.mark.slow
 async def test_a_zone_that_was_written_is_read_before_it_is_written_again(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -316,6 +324,7 @@ async def test_a_zone_that_was_written_is_read_before_it_is_written_again(
     assert set(multi_zone_harness.calls) == {"GET"}
 
 
+@pytest.mark.slow
 async def test_zone_that_differs_on_read_back_is_reported_as_changed(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -333,6 +342,7 @@ async def test_zone_that_differs_on_read_back_is_reported_as_changed(
     assert multi_zone_harness.listener.changed_zones == [drifted_zone]
 
 
+@pytest.mark.slow
 async def test_own_write_during_read_back_is_not_reported_as_drift(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -351,6 +361,7 @@ async def test_own_write_during_read_back_is_not_reported_as_drift(
     assert not multi_zone_harness.listener.changed_zones
 
 
+@pytest.mark.slow
 async def test_read_back_stops_when_zones_are_no_longer_watched(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -360,6 +371,7 @@ async def test_read_back_stops_when_zones_are_no_longer_watched(
     assert len(multi_zone_harness.calls) <= 3
 
 
+@pytest.mark.slow
 async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -382,6 +394,7 @@ async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
     assert multi_zone_harness.calls[:2] == ["GET", "4"]
 
 
+@pytest.mark.slow
 async def test_lease_loss_cancels_the_bulk_call_for_all_zones(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -412,6 +425,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(
     assert multi_zone_harness.unconfirmed_zone_count == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancel_after_s", [0.01, 1.0], ids=["before-request", "during-request"])
 async def test_cancelled_first_sender_leaves_other_zones_with_unknown_outcome(
     multi_zone_harness: MultiZoneHarness, cancel_after_s: float
@@ -439,6 +453,7 @@ async def test_cancelled_first_sender_leaves_other_zones_with_unknown_outcome(
             nursery.start_soon(write_zone, zone)
 
 
+@pytest.mark.slow
 async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -506,6 +521,7 @@ def marker_texts(harness: MultiZoneHarness, zone: str) -> list[str]:
     return [r["value"] for r in harness.api.zones.records(zone) if r["name"] == "_dnslb"]
 
 
+@pytest.mark.slow
 async def test_markers_are_taken_in_one_call(multi_zone_harness: MultiZoneHarness) -> None:
     assert set((await take_markers(multi_zone_harness, NEWER_TOKEN)).values()) == {None}
     assert multi_zone_harness.calls == ["GET"] * 5 + ["5"]
@@ -516,6 +532,7 @@ async def test_markers_are_taken_in_one_call(multi_zone_harness: MultiZoneHarnes
     assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
 
 
+@pytest.mark.slow
 async def test_single_marker_is_taken_without_bulk_call(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -524,11 +541,13 @@ async def test_single_marker_is_taken_without_bulk_call(
     assert multi_zone_harness.calls == ["GET", "PATCH", "GET"]
 
 
+@pytest.mark.slow
 async def test_marker_already_owned_is_not_rewritten(multi_zone_harness: MultiZoneHarness) -> None:
     assert set((await take_markers(multi_zone_harness, TOKEN)).values()) == {None}
     assert set(multi_zone_harness.calls) == {"GET"}
 
 
+@pytest.mark.slow
 async def test_foreign_marker_blocks_only_its_own_zone(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -541,6 +560,7 @@ async def test_foreign_marker_blocks_only_its_own_zone(
     assert marker_texts(multi_zone_harness, foreign_zone) == [foreign_marker["value"]]
 
 
+@pytest.mark.slow
 async def test_concurrent_first_marker_is_detected_on_next_read(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -585,6 +605,7 @@ async def test_comparison_uses_cached_zones_without_api_calls(
     assert not multi_zone_harness.api.requests
 
 
+@pytest.mark.slow
 async def test_read_that_raced_with_a_write_is_not_cached(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -603,6 +624,7 @@ async def test_read_that_raced_with_a_write_is_not_cached(
     assert (await scan_zones(multi_zone_harness))[zone] == {UP_IP}
 
 
+@pytest.mark.slow
 async def test_a_listing_shows_which_zones_were_changed(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -629,6 +651,7 @@ async def test_change_missing_from_listing_is_detected_within_an_hour(
     assert multi_zone_harness.listener.changed_zones == [changed_zone]
 
 
+@pytest.mark.slow
 async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:

@@ -42,6 +42,7 @@ async def test_idle_budget_accumulates_at_most_one_call(
     assert [await time_of_permit_use(rate_limiter) for _ in range(2)] == pytest.approx([60.4, 60.8])
 
 
+@pytest.mark.slow
 async def test_concurrent_callers_never_exceed_three_calls_per_second(
     rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:

@@ -47,6 +47,7 @@ async def test_single_process_never_hits_the_rate_limit(autodns_harness: AutoDns
     )
 
 
+@pytest.mark.slow
 async def test_a_restart_loop_stays_below_the_limit(autodns_harness: AutoDnsHarness) -> None:
     for _ in range(12):
         await autodns_harness.make_provider().find_zone(WWW)

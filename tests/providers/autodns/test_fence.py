@@ -159,6 +159,7 @@ async def test_at_most_one_of_two_concurrent_takes_succeeds(
             await autodns_harness.write(address_rrset(WWW, "192.0.2.1"), token=tokens[0])
 
 
+@pytest.mark.slow
 async def test_newer_of_two_markers_wins_and_take_removes_the_older(
     autodns_harness: AutoDnsHarness,
 ) -> None:

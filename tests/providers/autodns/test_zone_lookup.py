@@ -203,6 +203,7 @@ async def test_zone_moved_to_another_name_server_is_found_again(
     assert (await autodns_harness.provider.read(ZONE, frozenset({WWW}))).rrsets
 
 
+@pytest.mark.slow
 async def test_a_write_to_a_zone_that_moved_fails_and_the_next_reading_finds_it(
     autodns_harness: AutoDnsHarness,
 ) -> None:

@@ -347,6 +347,7 @@ async def test_a_closed_port_is_unreachable() -> None:
         await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(ENCODE_SOA_QUERY)
 
 
+@pytest.mark.slow
 async def test_a_restart_of_named_between_requests_is_not_noticed(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     client = DnsServerClient(PrimaryServer(*server.address, DNSLB_TSIG_KEY))

@@ -75,6 +75,7 @@ def marker_records_for(token: FencingToken) -> list[str]:
     return [f'TXT "{marker.format_marker(token)}"']
 
 
+@pytest.mark.slow
 async def test_a_marker_is_taken_read_and_reset(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     records_before = await read_records(server)
@@ -90,6 +91,7 @@ async def test_a_marker_is_taken_read_and_reset(start_named: StartNamed) -> None
     assert await read_records(server) == records_before
 
 
+@pytest.mark.slow
 async def test_marker_already_owned_is_not_rewritten(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     async with open_provider(server, fence_token=TOKEN) as provider:
@@ -108,6 +110,7 @@ SUCCESSION_CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSION_CASES)
 async def test_marker_is_replaced_only_by_a_newer_token(
     start_named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
@@ -124,6 +127,7 @@ async def test_marker_is_replaced_only_by_a_newer_token(
         )
 
 
+@pytest.mark.slow
 async def test_foreign_owner_is_refused_unless_named_in_takeover(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with open_provider(server, fence_token=FOREIGN_TOKEN) as provider:
@@ -186,6 +190,7 @@ def inject_before_write(fence: Fence, action: AsyncAction, monkeypatch: pytest.M
     monkeypatch.setattr(fence, "_try_update", delayed_update)
 
 
+@pytest.mark.slow
 async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
     start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -245,6 +250,7 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     )
 
 
+@pytest.mark.slow
 async def test_a_marker_is_taken_in_two_exchanges(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
@@ -304,6 +310,7 @@ async def test_records_are_read_along_with_the_marker(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(
     start_named: StartNamed,
 ) -> None:
@@ -353,6 +360,7 @@ async def test_invalid_marker_is_not_treated_as_absent(
     assert await read_marker_records(server) == marker_records_for(TOKEN)
 
 
+@pytest.mark.slow
 async def test_cname_or_delegation_at_the_marker_name_is_refused(start_named: StartNamed) -> None:
     server = start_named(
         NamedZone(ZONE, "_dnslb CNAME elsewhere.test.\n"),
@@ -393,6 +401,7 @@ async def test_marker_in_inline_signed_zone_is_never_read_stale(start_named: Sta
             assert await fence_of(provider).read(ZONE) == token
 
 
+@pytest.mark.slow
 async def test_lost_response_to_marker_update_has_unknown_outcome(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
@@ -430,6 +439,7 @@ def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
         Rfc2136Provider(("127.0.0.1", 53), DNSLB_TSIG_KEY, owner_id, uses_marker=False)
 
 
+@pytest.mark.slow
 async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(
     start_named: StartNamed,
 ) -> None:

@@ -25,6 +25,7 @@ GRANT_ALL_BUT_ONE = (
 )
 
 
+@pytest.mark.slow
 async def test_permission_check_of_hundreds_of_names_changes_nothing(
     start_named: StartNamed,
 ) -> None:
@@ -40,6 +41,7 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_failover_interrupts_the_search_for_denied_names_once(
     start_named: StartNamed,
 ) -> None:
@@ -57,6 +59,7 @@ async def test_failover_interrupts_the_search_for_denied_names_once(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_the_one_name_that_is_denied_is_found(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
     serial_before = server.serial(ZONE)
@@ -129,6 +132,7 @@ async def test_reading_reports_what_the_policy_denies(start_named: StartNamed) -
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
     start_named: StartNamed, nursery: trio.Nursery
 ) -> None:

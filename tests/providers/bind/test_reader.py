@@ -42,6 +42,7 @@ old DNAME new.example.net.
 """
 
 
+@pytest.mark.slow
 async def test_wildcard_is_not_taken_for_records_of_a_name(start_named: StartNamed) -> None:
     provider = make_provider(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({WWW, ABSENT_NAME, f"x.alias.{ZONE}"}))
@@ -123,6 +124,7 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_name_is_writable_again_after_its_delegation_is_removed(
     start_named: StartNamed,
 ) -> None:
@@ -162,6 +164,7 @@ async def test_zone_of_an_alias_is_that_of_its_own_name(start_named: StartNamed)
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_refused_query_is_an_error_not_a_missing_zone(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + ' allow-query { key "admin-key."; };'
     provider = make_provider(start_named(NamedZone(ZONE, "", options)))
@@ -180,6 +183,7 @@ async def test_zone_that_is_not_loaded_is_an_error(start_named: StartNamed) -> N
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_frozen_zone_can_still_be_read(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     provider = make_provider(server)
@@ -251,6 +255,7 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
         assert await fence_of(refusing_provider).read(ZONE) is None
 
 
+@pytest.mark.slow
 async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zone(
     start_named: StartNamed,
 ) -> None:
@@ -265,6 +270,7 @@ async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zo
     assert reading.wildcards == {ABSENT_NAME: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
 
 
+@pytest.mark.slow
 async def test_frozen_zone_still_shows_cname_conflicts(start_named: StartNamed) -> None:
     server, mail_name = start_named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"mail.{ZONE}"
     server.rndc("freeze", ZONE)
@@ -277,6 +283,7 @@ async def test_frozen_zone_still_shows_cname_conflicts(start_named: StartNamed) 
     }
 
 
+@pytest.mark.slow
 async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, RECORDS))
     server.rndc("freeze", ZONE)

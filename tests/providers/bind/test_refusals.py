@@ -91,6 +91,7 @@ async def test_update_to_unserved_zone_is_refused_with_server_hint(start_named: 
         )
 
 
+@pytest.mark.slow
 async def test_refused_unsigned_update_suggests_a_key_file(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with open_provider(server, None, uses_marker=False) as provider:
@@ -166,6 +167,7 @@ async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
         )
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(
     start_named: StartNamed,
@@ -193,6 +195,7 @@ async def test_refusal_by_frozen_zone_suggests_rndc_thaw(start_named: StartNamed
         await write_rrsets(provider, NEW_RRSET)
 
 
+@pytest.mark.slow
 async def test_zone_frozen_after_prepare_suggests_rndc_thaw(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with open_provider(server, fence_token=TOKEN) as provider:
@@ -262,6 +265,7 @@ async def test_update_to_a_secondary_is_refused(start_named: StartNamed) -> None
             await assert_refused(server, operation, ProviderRefusal, "not a secondary")
 
 
+@pytest.mark.slow
 async def test_update_through_a_forwarding_secondary_succeeds(start_named: StartNamed) -> None:
     primary = start_named(NamedZone(ZONE, WWW_RECORD))
     options = (

@@ -80,6 +80,7 @@ def test_secret_is_absent_from_requests() -> None:
     assert_no_secret(repr(request))
 
 
+@pytest.mark.slow
 async def test_secret_is_absent_from_errors_and_logs(
     start_named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -53,6 +53,7 @@ async def read_www_addresses(provider: Rfc2136Provider) -> list[str]:
     return [value for rrset in reading.rrsets.values() for value in rrset.values]
 
 
+@pytest.mark.slow
 async def test_reads_use_the_new_server_after_a_server_change(
     first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:
@@ -62,6 +63,7 @@ async def test_reads_use_the_new_server_after_a_server_change(
     assert first_provider.server == servers[1].address
 
 
+@pytest.mark.slow
 async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
     first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:
@@ -76,6 +78,7 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
         await read_during_switch(servers[1], replace(DNSLB_TSIG_KEY, secret=b"x" * 32))
 
 
+@pytest.mark.slow
 async def test_rejected_key_is_reread_from_its_file(
     start_named: StartNamed, tmp_path: Path
 ) -> None:
@@ -103,6 +106,7 @@ async def test_rejected_key_is_reread_from_its_file(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_concurrent_calls_all_use_a_fixed_key(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     old_key = replace(DNSLB_TSIG_KEY, secret=b"the secret before")
@@ -125,6 +129,7 @@ async def test_concurrent_calls_all_use_a_fixed_key(start_named: StartNamed) -> 
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     start_named: StartNamed, tmp_path: Path
 ) -> None:
@@ -156,6 +161,7 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_write_prepared_before_a_server_change_is_not_sent(
     first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:

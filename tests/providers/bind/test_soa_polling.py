@@ -148,6 +148,7 @@ async def test_zone_removed_from_the_server_is_reported(start_named: StartNamed)
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fast_polling")
 async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
     start_named: StartNamed,
@@ -172,6 +173,7 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fast_polling")
 async def test_external_change_is_reported_if_every_name_is_a_cname(
     start_named: StartNamed,
@@ -190,6 +192,7 @@ async def test_external_change_is_reported_if_every_name_is_a_cname(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fast_polling")
 async def test_what_others_change_after_the_marker_was_taken_is_read(
     start_named: StartNamed,
@@ -327,6 +330,7 @@ def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
     )
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=80), st.integers(0, 80))
 def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
     response_bytes = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)))

@@ -116,6 +116,7 @@ def test_without_a_key_nothing_is_signed() -> None:
     assert sign_request(query_bytes, None, 0.0).wire == query_bytes
 
 
+@pytest.mark.slow
 def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:
     update = DynamicUpdate(ZONE)
     names = [f"{'n' * 50}{i}.{'m' * 60}.{ZONE}" for i in range(250)]

@@ -77,6 +77,7 @@ async def test_two_hundred_changes_are_one_update(
     )
 
 
+@pytest.mark.slow
 async def test_more_than_a_batch_is_refused_before_anything_is_sent(
     start_named: StartNamed,
 ) -> None:
@@ -126,12 +127,14 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
     assert reading_after.rrsets[rrsets[39].key].values == ("2001:db8::f",)
 
 
+@pytest.mark.slow
 async def test_an_rrset_that_no_message_can_hold_is_refused(start_named: StartNamed) -> None:
     async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="too many addresses for one DNS message"):
             await write_rrsets(provider, large_rrset(WWW, 2500))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ttl", [1, 86400])
 async def test_records_get_the_planned_ttl(start_named: StartNamed, ttl: int) -> None:
     rrset = address_rrset(WWW, "192.0.2.1", ttl=ttl)
@@ -141,6 +144,7 @@ async def test_records_get_the_planned_ttl(start_named: StartNamed, ttl: int) ->
     assert reading.rrsets[WWW_A_KEY] == rrset
 
 
+@pytest.mark.slow
 async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
     async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
@@ -157,6 +161,7 @@ async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
 # --------------------------------------------------------- what BIND takes without doing it
 
 
+@pytest.mark.slow
 async def test_cname_added_after_prepare_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR and add nothing."""
     server = start_named(NamedZone(ZONE))
@@ -174,6 +179,7 @@ async def test_cname_added_after_prepare_is_a_conflict(start_named: StartNamed) 
             await apply_plan(provider, zone_plan)
 
 
+@pytest.mark.slow
 async def test_removing_an_already_removed_rrset_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR for removing an RRset that does not exist."""
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
@@ -187,6 +193,7 @@ async def test_removing_an_already_removed_rrset_is_a_conflict(start_named: Star
         await prepared_write.aclose()
 
 
+@pytest.mark.slow
 async def test_addresses_dropped_by_update_policy_limit_are_detected(
     start_named: StartNamed,
 ) -> None:
@@ -210,6 +217,7 @@ async def test_addresses_dropped_by_update_policy_limit_are_detected(
         ).notices == ()
 
 
+@pytest.mark.slow
 async def test_a_ttl_beyond_the_zones_limit_is_noticed(start_named: StartNamed) -> None:
     """BIND would return NOERROR and store a smaller TTL."""
     zone_options = UPDATE_POLICY + " max-zone-ttl 120;"
@@ -240,6 +248,7 @@ async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_concurrent_ttl_change_is_not_a_conflict(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
     async with open_provider(server, fence_token=TOKEN) as provider:
@@ -390,6 +399,7 @@ async def test_cancelled_write_leaks_no_connection(
     await assert_no_leaks(provider)
 
 
+@pytest.mark.slow
 async def test_refused_write_releases_its_concurrency_slot(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     change = Change(

@@ -178,6 +178,7 @@ async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(
         transfer.replay(transfer.messages)
 
 
+@pytest.mark.slow
 async def test_transfer_with_unsigned_last_message_is_rejected(start_named: StartNamed) -> None:
     transfer = await record_transfer(start_named(NamedZone(ZONE, MEDIUM_ZONE)))
     *earlier_messages, last_message = transfer.messages
@@ -329,6 +330,7 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
         await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "zone", "message"),
     [
@@ -377,6 +379,7 @@ async def test_reading_many_names_uses_one_transfer(
     }
 
 
+@pytest.mark.slow
 async def test_stale_transfer_is_corrected(
     start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -437,6 +440,7 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     assert transfer_count(server) == count_before + 1
 
 
+@pytest.mark.slow
 async def test_scan_returns_current_records(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, SMALL_ZONE))
     async with open_provider(server) as provider:

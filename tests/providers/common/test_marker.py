@@ -27,6 +27,7 @@ def test_text_is_as_documented() -> None:
     )
 
 
+@pytest.mark.slow
 @given(FENCING_TOKEN_STRATEGY)
 def test_every_token_round_trips_and_needs_no_escaping(token: FencingToken) -> None:
     text = marker.format_marker(token)

@@ -159,6 +159,7 @@ async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPa
 # ------------------------------------------------------------------------------------------- set
 
 
+@pytest.mark.slow
 async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(f"192.0.2.1 {WWW}\n")
     provider = make_hosts_file_provider(
@@ -173,6 +174,7 @@ async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> No
     ]
 
 
+@pytest.mark.slow
 async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_path: Path) -> None:
     hosts_file = tmp_path / "hosts"
     hosts_file.write_text(f"192.0.2.1 {WWW}\n")
@@ -219,6 +221,7 @@ async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -
         )
 
 
+@pytest.mark.slow
 async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: Path) -> None:
     provider = make_hosts_file_provider(
         tmp_path / "hosts", preamble='[ "$1" = get ] || set -- "$@" 192.0.2.200'
@@ -420,6 +423,7 @@ def test_empty_list_of_zones_is_an_error(loader: ConfigLoader) -> None:
 # ----------------------------------------------------------------------------- the hosts example
 
 
+@pytest.mark.slow
 async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
     hosts_file = tmp_path / "hosts"
     other_lines = f"# {WWW} is ours\n198.51.100.1 nas nas.{ZONE}\n2001:db8::1 {WWW} # 30\n"

@@ -104,6 +104,7 @@ async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neit
     assert (await provider_harness.provider.caveat(zone) is not None) == (zone == EU_ZONE)
 
 
+@pytest.mark.slow
 async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
     provider_harness: Route53Harness,
 ) -> None:
@@ -118,6 +119,7 @@ async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
     assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
+@pytest.mark.slow
 async def test_large_zone_is_searched_by_name(
     provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -129,6 +131,7 @@ async def test_large_zone_is_searched_by_name(
     )
 
 
+@pytest.mark.slow
 async def test_configured_zone_wins_over_the_zone_with_the_records(
     provider_harness: Route53Harness,
 ) -> None:
@@ -136,6 +139,7 @@ async def test_configured_zone_wins_over_the_zone_with_the_records(
     assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
+@pytest.mark.slow
 async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
     provider_harness: Route53Harness,
 ) -> None:
@@ -158,6 +162,7 @@ async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
     assert await provider_harness.provider.find_zone(NAME) == expected_zone
 
 
+@pytest.mark.slow
 async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
     provider_harness: Route53Harness,
 ) -> None:
@@ -171,6 +176,7 @@ async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_deni
     assert await provider_harness.provider.find_zone(NAME) == ZONE
 
 
+@pytest.mark.slow
 async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation(
     provider_harness: Route53Harness,
 ) -> None:
@@ -183,6 +189,7 @@ async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation
     assert (await provider_harness.provider.read(EU_ZONE, frozenset({NAME}))).blockers == {}
 
 
+@pytest.mark.slow
 async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
     provider_harness: Route53Harness,
 ) -> None:
@@ -195,6 +202,7 @@ async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
         await provider_harness.provider.find_zone(f"internal.{ZONE}")
 
 
+@pytest.mark.slow
 async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_restart(
     provider_harness: Route53Harness,
 ) -> None:
@@ -203,6 +211,7 @@ async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_
     assert (await provider_harness.api.resolve_zone(ZONE)).id == provider_harness.zone_id
 
 
+@pytest.mark.slow
 async def test_stale_zone_id_affects_only_its_own_zone(provider_harness: Route53Harness) -> None:
     provider_harness.restart(
         {"example.net": "ZGONE", "org": "ZGONE", ZONE: provider_harness.zone_id}
@@ -215,6 +224,7 @@ async def test_stale_zone_id_affects_only_its_own_zone(provider_harness: Route53
         await provider_harness.provider.find_zone("www.example.net")
 
 
+@pytest.mark.slow
 async def test_denied_write_names_the_change_actions(provider_harness: Route53Harness) -> None:
     provider_harness.aws.is_read_only = True
     with pytest.raises(ProviderRefusal, match="with the actions CREATE and DELETE"):

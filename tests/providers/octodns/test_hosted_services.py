@@ -71,6 +71,7 @@ async def test_zone_without_records_works(
     assert await harness.fence.read(ZONE) is None
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_read_only_credentials_are_refused_at_the_marker(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -105,6 +106,7 @@ async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
     assert 0 < sum(harness.sleep_durations_s) <= 1
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_readiness_check_makes_no_api_call(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -175,6 +177,7 @@ def cloudflare_harness(service_host: Host[Cloudflare]) -> HostedHarness[Cloudfla
     return harness
 
 
+@pytest.mark.slow
 async def test_cloudflare_records_keep_their_own_attributes(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
@@ -262,6 +265,7 @@ async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(
     assert [call.method for call in cloudflare_harness.api.writes] == ["PATCH", "DELETE"]
 
 
+@pytest.mark.slow
 async def test_proxied_name_that_others_deleted_is_restored_proxied(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
@@ -283,6 +287,7 @@ async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
     assert [call.method for call in cloudflare_harness.api.writes] == ["POST", "POST"]
 
 
+@pytest.mark.slow
 async def test_last_proxied_record_is_removed_only_by_a_release(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
@@ -310,6 +315,7 @@ async def test_auto_ttl_stays_unless_another_is_wanted(
     }
 
 
+@pytest.mark.slow
 async def test_page_rule_does_not_block_a_name(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
@@ -335,6 +341,7 @@ async def test_foreign_record_that_the_class_cannot_write_blocks_nothing(
     assert list(cloudflare_harness.api.fields_at(API)) == [IP_1]
 
 
+@pytest.mark.slow
 async def test_rate_limit_is_temporary_and_names_the_wait(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
@@ -347,6 +354,7 @@ async def test_rate_limit_is_temporary_and_names_the_wait(
     assert exc_info.value.retry_after_s == 120
 
 
+@pytest.mark.slow
 async def test_rejection_is_a_refusal_only_if_nothing_was_written(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:

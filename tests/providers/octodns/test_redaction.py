@@ -88,6 +88,7 @@ def test_longer_of_two_overlapping_secrets_is_hidden_first() -> None:
 
 
 # Letters that stars are not made of, so that what is hidden is not found again in "***".
+@pytest.mark.slow
 @given(
     secret=st.text(st.characters(exclude_characters="*"), min_size=1, max_size=40),
     words=st.text(max_size=40),

@@ -191,6 +191,7 @@ async def test_presigned_zone_is_refused(
         await provider(url).read(ZONE, NAMES)
 
 
+@pytest.mark.slow
 async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
@@ -293,6 +294,7 @@ async def test_version_5_is_read_by_name_with_the_marker_last(
     assert queries[-1] == f"rrset_name=_dnslb.{ZONE}."
 
 
+@pytest.mark.slow
 async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
@@ -315,6 +317,7 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
+@pytest.mark.slow
 async def test_closed_connection_names_webserver_allow_from(nursery: trio.Nursery) -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])

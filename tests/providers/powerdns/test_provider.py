@@ -298,6 +298,7 @@ def test_plain_http_to_a_remote_host_is_rejected() -> None:
         PowerDnsService("http://192.0.2.53:8081", lambda: API_KEY)
 
 
+@pytest.mark.slow
 async def test_response_that_is_not_json_points_to_the_url(
     start_faulty_server: ServerFactory,
 ) -> None:

@@ -63,6 +63,7 @@ def block_credential_process_until(event: threading.Event, monkeypatch: pytest.M
     monkeypatch.setattr(ProcessProvider, "_retrieve_credentials_using", blocking_retrieve)
 
 
+@pytest.mark.slow
 async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
     provider_harness: Route53Harness,
     credential_script: Path,
@@ -77,6 +78,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
     assert UNUSED_SECRET not in caplog.text
 
 
+@pytest.mark.slow
 async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
     provider_harness: Route53Harness,
     credential_script: Path,
@@ -89,6 +91,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
     assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
+@pytest.mark.slow
 async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
     provider_harness: Route53Harness,
     credential_script: Path,

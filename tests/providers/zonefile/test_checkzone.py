@@ -117,6 +117,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 async def test_syntax_error_raises_alert_without_blocking_writes(
     zone_dir: ZoneDirectoryHarness,
@@ -139,6 +140,7 @@ async def test_syntax_error_raises_alert_without_blocking_writes(
     await wait_until(lambda: not zone_dir.alerts())
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 async def test_included_file_is_found_where_named_finds_it(
     zone_dir: ZoneDirectoryHarness, tmp_path: Path
@@ -338,6 +340,7 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
     assert ZONE not in zone_dir.alerts()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectoryHarness) -> None:
     zone_dir.listener.kept = [f"z{i}.example" for i in range(ALERTS_MAX + 3)]
@@ -382,6 +385,7 @@ def blocking_checkconf(
     return BlockingCheckconf(tmp_path / "bin", monkeypatch)
 
 
+@pytest.mark.slow
 async def test_file_changed_during_validation_is_validated_again(
     zone_dir: ZoneDirectoryHarness, blocking_checkconf: BlockingCheckconf
 ) -> None:
@@ -395,6 +399,7 @@ async def test_file_changed_during_validation_is_validated_again(
     assert not zone_dir.alerts()
 
 
+@pytest.mark.slow
 async def test_running_validation_does_not_delay_writes(
     zone_dir: ZoneDirectoryHarness, blocking_checkconf: BlockingCheckconf
 ) -> None:

@@ -574,6 +574,7 @@ async def test_previously_loaded_records_can_be_restored_despite_server_limits(
     assert len(zone_path.read_text().splitlines()) == len(withdrawn_text.splitlines())
 
 
+@pytest.mark.slow
 async def test_previously_loaded_record_can_be_restored_after_file_redeployment(
     zone_path: Path, tmp_path: Path
 ) -> None:
@@ -595,6 +596,7 @@ async def test_drift_repair_can_restore_a_name_with_an_underscore(zone_path: Pat
     assert "my_app" in zone_path.read_text()
 
 
+@pytest.mark.slow
 async def test_more_types_than_servers_load_are_not_written(zone_path: Path) -> None:
     provider = make_provider_for(zone_path)
     other_records = [f"full 60 TYPE{65300 + i} \\# 1 00\n" for i in range(101)]
@@ -680,6 +682,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_failed_reload_raises_critical_alert_until_it_succeeds(
     zone_path: Path, tmp_path: Path
 ) -> None:
@@ -755,6 +758,7 @@ async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) ->
     assert len(run_log.read_text()) < 5
 
 
+@pytest.mark.slow
 async def test_reload_still_runs_after_its_waiter_has_given_up(
     zone_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -865,6 +869,7 @@ class FakeZoneListener:
         self.changed_zones += zones
 
 
+@pytest.mark.slow
 async def test_external_change_is_detected_once(
     zone_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

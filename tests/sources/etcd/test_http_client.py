@@ -131,6 +131,7 @@ async def test_unresponsive_server_times_out_without_leaking_credentials(
     assert "c2VjcmV0" not in str(exc_info.value)
 
 
+@pytest.mark.slow
 async def test_concurrent_requests_are_limited(etcd_http: EtcdHttp, nursery: trio.Nursery) -> None:
     """With a handshake for each of a hundred agents at once, all were too late on a busy host."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

@@ -351,6 +351,7 @@ async def test_address_serving_several_etcd_clusters_raises_alert(
     assert "responses come from different etcd clusters" in alert.sentence
 
 
+@pytest.mark.slow
 async def test_rapid_changes_are_coalesced_and_latest_is_delivered(
     autojump_clock: MockClock,
 ) -> None:

@@ -17,6 +17,7 @@ def restarted(options_path: str = "", **settings: object) -> HostingSim:
     return sim
 
 
+@pytest.mark.slow
 def test_pages_return_after_ten_have_passed_and_are_then_checked() -> None:
     sim = restarted()
     assert DOWN in sim.run(0.8).reported(sim.pages)
@@ -26,6 +27,7 @@ def test_pages_return_after_ten_have_passed_and_are_then_checked() -> None:
     assert all(sim.schedule.probes[page].vote.passed_at > 27 for page in sim.pages)
 
 
+@pytest.mark.slow
 def test_pages_wait_for_an_application_that_starts_late_and_do_not_flood_it() -> None:
     sim = restarted("/app")
     pages = sim.pages + sim.options
@@ -51,6 +53,7 @@ def test_site_that_was_broken_before_stays_out() -> None:
     assert sim.ever_reported(broken_pages) == {DOWN}
 
 
+@pytest.mark.slow
 def test_site_that_the_restart_broke_is_up_until_its_turn() -> None:
     sim = restarted()
     page = max(sim.pages_by_due_time()[:50], key=lambda m: sim.schedule.probes[m].vote.checked_at)
@@ -86,6 +89,7 @@ def test_page_that_has_never_passed_is_not_voted_up_without_a_check() -> None:
     assert sim.run(8).reported(sim.pages) == {UP}
 
 
+@pytest.mark.slow
 def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
     sim = restarted("/app")
     sim.fail(sim.options)
@@ -96,6 +100,7 @@ def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
     assert sim.run(1.5).reported(sim.options) == {UP}
 
 
+@pytest.mark.slow
 def test_pages_that_a_sweep_found_return_together() -> None:
     sim = HostingSim(name_count=100).run(15)
     sim.fail(sim.pages + sim.other_pages)
@@ -105,6 +110,7 @@ def test_pages_that_a_sweep_found_return_together() -> None:
     assert sim.run(3.5).reported(sim.pages) == {UP}
 
 
+@pytest.mark.slow
 def test_response_during_a_graceful_stop_does_not_count_as_a_recovery() -> None:
     sim = HostingSim(name_count=100)
     slow_page = sim.pages[1]
@@ -155,6 +161,7 @@ def test_single_pass_among_failures_does_not_bring_a_page_back() -> None:
     assert probe.vote.state == "down-rising"
 
 
+@pytest.mark.slow
 def test_cached_pages_and_four_working_sites_do_not_bring_back_the_options_checks() -> None:
     sim = restarted("/app")
     broken_options = sorted(sim.options, key=lambda m: sim.schedule.probes[m].vote.checked_at)[4:]

@@ -123,6 +123,7 @@ def http_monitor(port: int, **options: object) -> Monitor:
     return Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 async def test_server_process_exit_is_detected_immediately() -> None:
     with server_process("ThreadingHTTPServer") as (process, port):
         monitors = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
@@ -136,6 +137,7 @@ async def test_server_process_exit_is_detected_immediately() -> None:
             assert run.prober.counts.idle_conns == 0
 
 
+@pytest.mark.slow
 async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
     with server_process("ThreadingHTTPServer") as (process, port):
         monitor = Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=True)
@@ -146,6 +148,7 @@ async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
             await run.wait_votes(DOWN)
 
 
+@pytest.mark.slow
 async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It serves no other client while an idle connection is open."""
     with server_process("HTTPServer") as (_, port):

@@ -35,6 +35,7 @@ def test_hung_application_fails_all_pages_with_few_requests() -> None:
     assert sim.ever_reported(sim.other_pages) == {UP}
 
 
+@pytest.mark.slow
 def test_every_presumed_page_gets_its_own_check() -> None:
     sim = started()
     sim.fail(sim.pages)

@@ -312,6 +312,7 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     )
 
 
+@pytest.mark.slow
 def test_first_round_of_many_monitors_is_rate_limited() -> None:
     monitors = [tcp_monitor(n, interval_s=600.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
@@ -972,6 +973,7 @@ def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> Non
     assert all(len(times) >= 8 for times in sim.start_times_by_monitor.values())
 
 
+@pytest.mark.slow
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     """Each check that started before the recovery fails."""
     delays_s = []
@@ -993,6 +995,7 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     assert sum(delays_s) / len(delays_s) < 0.35
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recovers_at", [130.0, 130.25, 130.5, 130.75])
 def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: float) -> None:
     monitors = monitor_list(*map(tcp_monitor, range(1, 21)))

@@ -66,6 +66,7 @@ async def test_agent_cannot_report_under_another_name(
     assert caplog.records == [], "the alert is logged instead"
 
 
+@pytest.mark.slow
 async def test_rejected_agent_raises_alert_with_reason(
     receiver_harness: ReceiverHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,6 +134,7 @@ async def test_unconfigured_agent_is_rejected(receiver_harness: ReceiverHarness,
     assert [report.agent for report in receiver_harness.reports] == [name]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["viewer", "operator", "member"])
 async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     tmp_path: Path, role: Role
@@ -201,6 +203,7 @@ async def test_invalid_client_certificate_fails_handshake(
     assert record.getMessage().endswith(f": {message}")
 
 
+@pytest.mark.slow
 async def test_a_renewed_certificate_is_picked_up(receiver_harness: ReceiverHarness) -> None:
     async def fetch_cert_serial() -> object:
         tls_context = client_context(receiver_harness.authority.issue(common_name="fra-1"))

@@ -241,6 +241,7 @@ def test_an_empty_report_is_no_vote() -> None:
     )
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_position_and_address_agree_wherever_every_address_has_one_monitor(
     data: st.DataObject,

@@ -119,6 +119,7 @@ async def test_non_tls_client_is_disconnected(
         )
 
 
+@pytest.mark.slow
 async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:
     limits = replace(HTTP_LIMITS, connections_max=8, connections_per_peer_max=8)
     async with running_receiver(ReceiverHarness(tmp_path, HTTP_MONITOR, limits=limits)) as harness:

@@ -224,6 +224,7 @@ async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trust
     ]
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 1), max_size=200))
 def test_rate_limit_is_never_exceeded(gaps: list[float]) -> None:
     limiter, now, admitted_count = RequestRateLimiter(5.0, 10.0), 0.0, 0

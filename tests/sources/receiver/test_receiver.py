@@ -270,6 +270,7 @@ async def test_other_methods_get_400(receiver_harness: ReceiverHarness, method: 
     assert receiver_harness.receiver.counters["refused_method"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body_size", [0, BODY_BYTES_MAX + 1])
 async def test_empty_or_oversized_body_returns_400(
     receiver_harness: ReceiverHarness, body_size: int
@@ -293,12 +294,14 @@ async def test_mass_failure_report_with_long_messages_is_accepted(
     assert receiver_harness.reports[-1].votes == bytes([DOWN, DOWN, UNKNOWN])
 
 
+@pytest.mark.slow
 async def test_body_of_maximum_size_is_accepted(receiver_harness: ReceiverHarness) -> None:
     async with receiver_harness.client() as client:
         body = b"[" + b" " * (BODY_BYTES_MAX - 2) + b"]"
         assert (await client.post("", content=body)).status_code == 200
 
 
+@pytest.mark.slow
 async def test_far_oversized_body_returns_413(receiver_harness: ReceiverHarness) -> None:
     async with receiver_harness.client() as client:
         response = await client.post("", content=b" " * 2 * BODY_BYTES_MAX)

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 MakeCluster = Callable[..., Cluster]
 
 
+@pytest.mark.smoke
 def test_documented_cluster_commands_work_end_to_end(make_cluster: MakeCluster) -> None:
     """The commands of the contract, word for word but for ports."""
     cluster = make_cluster()

@@ -112,6 +112,7 @@ def test_damaged_targets_file_is_read_or_rejected_with_a_line(edits: list[tuple[
     assert all(re.match(r"f:\d+: ", text) for text in texts)
 
 
+@pytest.mark.slow
 @given(site=st.text(st.characters(categories=["L", "M", "N", "P", "S"]) | st.just(" ")))
 def test_no_site_label_rejects_a_targets_file(site: str) -> None:
     escaped_site = site.replace("'", "''")

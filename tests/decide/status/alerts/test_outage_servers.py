@@ -16,6 +16,7 @@ def outages(sim: ControllerSim) -> list[StatusAlert]:
     return [alert for alert in sim.status.attention if alert.kind == "outage"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name_count", "failed_count", "start"),
     [
@@ -32,6 +33,7 @@ def test_text_starts_with_the_servers(name_count: int, failed_count: int, start:
     assert alert.sentence.startswith(start)
 
 
+@pytest.mark.slow
 def test_totals_include_the_failures_of_other_outages() -> None:
     sim = shared_servers_sim(6, FIRST)
     sim.wait(70)
@@ -45,6 +47,7 @@ def test_totals_include_the_failures_of_other_outages() -> None:
         )
 
 
+@pytest.mark.slow
 def test_next_step_lists_at_most_five_ids() -> None:
     (alert,) = outages(shared_servers_sim(5, FIRST))
     assert f"dnslbctl approve {' '.join(alert.facts.held_ids)}," in alert.next
@@ -63,6 +66,7 @@ def test_cause_has_the_name_that_is_down_and_only_its_servers(other_count: int) 
     assert FIRST not in cause
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("priorities", [[PRIMARY + STANDBY], [PRIMARY, STANDBY]])
 def test_page_for_lost_ipv4_includes_the_earlier_failures(
     priorities: list[tuple[str, ...]],

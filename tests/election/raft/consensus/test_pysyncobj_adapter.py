@@ -189,6 +189,7 @@ def test_upstream_crashes_on_a_reply_from_an_unknown_member() -> None:
         )
 
 
+@pytest.mark.slow
 def test_adapter_does_not_load_the_cryptography_library() -> None:
     module_name = "dnslb.election.raft.consensus.pysyncobj_adapter"
     script = f"import sys, {module_name}; print('cryptography' in sys.modules)"

@@ -47,6 +47,7 @@ async def test_add_voter_is_staged_and_idempotent(autojump_clock: Clock, tmp_pat
         assert daemon_b.member.view().cluster_id == daemon_a.member.view().cluster_id
 
 
+@pytest.mark.slow
 async def test_a_nonvoter_is_added_promoted_and_demoted(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -66,6 +67,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         )
 
 
+@pytest.mark.slow
 async def test_unreachable_or_misidentified_node_is_not_added(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -99,6 +101,7 @@ async def test_unreachable_or_misidentified_node_is_not_added(
         assert all(kind != "membership" for kind, _ in daemon_a.events[-6:])
 
 
+@pytest.mark.slow
 async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refused(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -117,6 +120,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         assert suffrage_by_member(daemon_a)["c"] == "voter"
 
 
+@pytest.mark.slow
 async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -146,6 +150,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
         assert daemon_c.member.view().role in ("waiting", "follower")
 
 
+@pytest.mark.slow
 async def test_add_voter_changes_the_address_of_an_existing_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -233,6 +238,7 @@ async def test_removed_leader_gets_the_response_over_a_stream_its_successor_open
 # ------------------------------------------------------------------------------------ leadership
 
 
+@pytest.mark.slow
 async def test_leadership_transfer_reports_and_logs_the_new_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -260,6 +266,7 @@ async def test_leadership_transfer_reports_and_logs_the_new_leader(
 # -------------------------------------------------------------------------------------- tokens
 
 
+@pytest.mark.slow
 async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -282,6 +289,7 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
 # ---------------------------------------------------------------------------------------- telling
 
 
+@pytest.mark.slow
 async def test_each_member_reports_its_own_indexes_and_stats(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

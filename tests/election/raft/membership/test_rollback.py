@@ -58,6 +58,7 @@ async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
         assert member_addresses(daemon_a)["c"] == "c:1"
 
 
+@pytest.mark.slow
 async def test_failed_promotion_reports_its_cause(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,6 +114,7 @@ async def test_handover_that_is_cancelled_while_writes_drain_lets_them_resume(
         assert daemon_a.quiesce_log == [f"resume {daemon_a.lease.term}"]
 
 
+@pytest.mark.slow
 async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -335,6 +335,7 @@ async def test_invalid_message_closes_the_stream_and_is_reported(
 # ---------------------------------------------------------------------------------------- TCP
 
 
+@pytest.mark.slow
 async def test_members_connect_over_real_sockets() -> None:
     async with trio.open_nursery() as nursery:
         transport_a = Transport(

@@ -155,6 +155,7 @@ async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> Non
         ]
 
 
+@pytest.mark.slow
 async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, _):
         await trio.sleep(0.5)

@@ -79,6 +79,7 @@ async def test_leader_knows_whether_an_operator_named_it(
         )
 
 
+@pytest.mark.slow
 async def test_impaired_member_takes_over_if_no_other_is_connected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

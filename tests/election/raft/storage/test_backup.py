@@ -20,6 +20,7 @@ async def take_backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
     return set(from_bytes(data, "backup").state.operator.pauses), stale_reason
 
 
+@pytest.mark.slow
 async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

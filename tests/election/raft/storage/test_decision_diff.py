@@ -212,6 +212,7 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     assert zones_at("new") == {"x"}
 
 
+@pytest.mark.slow
 def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -146,6 +146,7 @@ async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
         )
 
 
+@pytest.mark.slow
 async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
     autojump_clock: Clock,
 ) -> None:

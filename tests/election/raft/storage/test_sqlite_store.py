@@ -262,6 +262,7 @@ def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------- torn, rotten
 
 
+@pytest.mark.slow
 def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
@@ -296,6 +297,7 @@ def copy_with_flipped_bit(directory: Path, offset: int) -> Path:
     return corrupt_directory
 
 
+@pytest.mark.slow
 def test_flipped_bit_is_detected_or_harmless(tmp_path: Path) -> None:
     stored_member = write_store(tmp_path)
     size = (tmp_path / DATABASE_NAME).stat().st_size

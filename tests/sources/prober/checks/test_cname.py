@@ -52,6 +52,7 @@ async def record_request_and_respond_ok(requests: list[bytes], stream: trio.Sock
     await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 
 
+@pytest.mark.slow
 async def test_target_is_checked_at_its_addresses_and_must_resolve(
     start_named: StartNamed, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ):

@@ -232,6 +232,7 @@ async def test_redirect_limit_matches_go_http_client() -> None:
         assert len(site.requests) == 10
 
 
+@pytest.mark.slow
 async def test_redirect_to_https_verifies_certificate_for_target_host(
     trust_store: TrustStore,
 ) -> None:
