@@ -18,6 +18,7 @@ pytestmark = pytest.mark.slow
 
 PROGRAMS_BY_BENCHMARK = {
     "clients": ("named", "unbound", "curl", "dig"),
+    "hosted": ("named",),
     "hosting": ("named", "unbound", "nginx", "pdns_server"),
     "peers": ("named",),
     "prober": ("nginx",),

@@ -7,7 +7,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, ClassVar, NamedTuple, TypeVar
@@ -156,8 +156,9 @@ class FakeHostedApi(ABC):
                     reply_headers.setdefault("Content-Type", "application/json")
                 for name, value in reply_headers.items():
                     self.send_header(name, value)
-                self.end_headers()
-                self.wfile.write(text.encode("ascii"))
+                with suppress(ConnectionError):  # A daemon that stops cancels its calls.
+                    self.end_headers()
+                    self.wfile.write(text.encode("ascii"))
 
             do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = serve  # noqa: N815
 
@@ -165,6 +166,7 @@ class FakeHostedApi(ABC):
                 """`calls` is the log."""
 
         with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+            server.socket.listen(128)  # The default of 5 drops parallel connections for a second.
             server.daemon_threads = False  # Closing the server then waits for its handlers.
             self.url = f"http://127.0.0.1:{server.server_port}"
             thread = threading.Thread(target=server.serve_forever, args=(0.002,))
