@@ -156,7 +156,8 @@ class TimerRows:
             if (current_row := self._renew(key, row)) is None:
                 continue
             name, address = split_failure_key(key)
-            if current_row.is_withdrawn and address in published.get(name, ()):
+            is_lagging = str(RRsetKey(name, rtype_of(address))) in lags
+            if current_row.is_withdrawn and (address in published.get(name, ()) or not is_lagging):
                 kept_rows.append((key, current_row))
             else:
                 yield key, current_row

@@ -2,14 +2,14 @@
 
 A *large change* begins when more than `SMALL_CHANGE_NAMES_MAX` names await evaluation or a write,
 and ends when none does. The controller then evaluates them all, plans each zone once, commits once
-and writes. The *follow-up* waits: views of written names, verification, the watchdog, the status,
-stored timers, background commits and the journal. It would compete with the writes for the CPU.
+and writes. The *follow-up* waits: views of written names, verification, the status, background
+commits and the journal. It would compete with the writes for the CPU. The watchdog scans only when
+its timers are due to be stored, so that a restart cannot renew a deadline.
 
 After `FOLLOW_UP_WAIT_S_MAX`, a command or a watchdog deadline, one *complete pass* runs every stage
 for every name. If enough work is left after that, another large change begins.
 
-Writes that are stuck at the provider do not count. They need no CPU, and their deadlines must be
-stored before a restart can renew them.
+Writes that are stuck at the provider do not count, because they need no CPU.
 
 Events cannot pile up meanwhile, because all queued reports and results share one pass.
 """

@@ -153,6 +153,40 @@ def test_restarts_during_a_stuck_large_change_keep_the_deadline(
     assert "failover-blocked" in sim.alert_kinds()
 
 
+@pytest.mark.parametrize("stuck_s", [0, 5], ids=["new timers", "stored timers"])
+def test_restart_while_writes_advance_keeps_the_deadline(sim: TwoSpeedSim, stuck_s: int) -> None:
+    sim.slow_zones = ZONES
+    sim.vote_all({A: "down"})
+    page_mono = sim.now.mono + 30
+    sim.wait(stuck_s)
+    sim.write_one_zone_per_second(7)
+    assert sim.controller.has_urgent_work
+    sim = TwoSpeedSim(sim.settings, ZONES, sim.records, state=sim.state, now=sim.now)
+    sim.slow_zones = ZONES
+    sim.start().vote_all({A: "down", B: "up", C: "up"})
+    sim.wait(page_mono - sim.now.mono - 0.1)
+    assert "failover-blocked" not in sim.alert_kinds()
+    sim.wait(0.2)
+    assert "failover-blocked" in sim.alert_kinds()
+
+
+def test_written_names_leave_room_for_the_timers_of_unwritten_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(work_order, "SMALL_CHANGE_NAMES_MAX", 2)
+    monkeypatch.setattr("dnslb.decide.watchdog.timer_rows.ROWS_MAX", 2)
+    lbs = (make_balancer(name, A, B, C) for name in ZONES)
+    sim = TwoSpeedSim(settings(*lbs, agents=("a1",), unverified=None), ZONES)
+    sim.start().vote_all("up")
+    sim.wait(20)
+    sim.slow_zones = ZONES
+    sim.vote_all({A: "down"})
+    sim.write_one_zone_per_second(3)
+    sim.queued_plans.sort(key=lambda plan: f"{plan.zone} {A}" in sim.state.facts.failures)
+    sim.write_one_zone_per_second(5)
+    assert [row.is_withdrawn for row in sim.state.facts.failures.values()] == [False, False]
+
+
 def test_rate_limited_provider_does_not_slow_down_the_batches_of_verification(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
