@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from dnslb.api.server_names import group_by_server, server_labels
@@ -10,6 +11,7 @@ from dnslb.config.config import Config
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import Override
 
 
 def describe_reload(old: Config, new: Config) -> list[str]:
@@ -22,6 +24,42 @@ def describe_reload(old: Config, new: Config) -> list[str]:
     if counts := [f"{count} {verb}" for verb, count in _compare_names(old, new).items() if count]:
         lines.append(f"names: {', '.join(counts)}")
     return lines
+
+
+def possible_rename_warnings(old: Config, new: Config, overrides: Iterable[Override]) -> list[str]:
+    """Warn if a drained or forced-down server vanishes while a server with new addresses appears.
+
+    Only the operator knows whether that is a replacement, or the same machine without its override.
+    """
+    old_owners = old.server_by_address
+    new_owners = new.server_by_address
+    old_names = set(old_owners.values())
+    vanished = old_names.difference(new_owners.values())
+    added = {
+        server
+        for address, server in new_owners.items()
+        if server not in old_names and address not in old_owners
+    }
+    if not added:
+        return []
+    renamed = {
+        old_owners[address]
+        for address, server in new_owners.items()
+        if server not in old_names and server not in added
+    }
+    removed = vanished - renamed
+    orphans = {
+        (old_owners[override.target], override.kind)
+        for override in overrides
+        if override.kind != "force-up" and old_owners.get(override.target) in removed
+    }
+    new_name = min(added) if len(added) == 1 else "SERVER"
+    return [
+        f"{server} was removed, and its {kind} does not cover the new addresses of "
+        f"{join_limited(sorted(added))}; if you renamed {server}, run "
+        f"dnslbctl {kind} {new_name} --reason TEXT to keep it out of DNS"
+        for server, kind in sorted(orphans)
+    ]
 
 
 def _compare_servers(old: Config, new: Config) -> dict[str, list[str]]:

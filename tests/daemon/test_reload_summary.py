@@ -2,7 +2,8 @@
 
 import pytest
 
-from dnslb.daemon.reload_summary import describe_reload
+from dnslb.daemon.reload_summary import describe_reload, possible_rename_warnings
+from dnslb.model.operator_commands import Override
 from tests.config.loading import ConfigLoader
 
 WEB2 = 'web2 = ["192.0.2.2"]\n'
@@ -41,3 +42,33 @@ BOTH = "names: 2 changed"
 def test_summary_has_only_what_changed(tmp_path, old, new, lines):
     loader = ConfigLoader(tmp_path)
     assert describe_reload(loader.load(old), loader.load(new)) == lines
+
+
+RENAMED = NAMED.replace("web1", "app1")
+REPLACED = RENAMED.replace(".2.1", ".2.9").replace("::1", "::9")
+WEB3 = 'web3 = ["192.0.2.3"]\n'
+
+
+@pytest.mark.parametrize(
+    ("new", "kind", "address", "warns"),
+    [
+        pytest.param(REPLACED, "drain", "192.0.2.1", True, id="drained"),
+        pytest.param(REPLACED, "force-down", "192.0.2.1", True, id="forced down"),
+        pytest.param(RENAMED.replace("::1", "::9"), "drain", "192.0.2.1", True, id="one address"),
+        pytest.param(REPLACED, "force-up", "192.0.2.1", False, id="forced up"),
+        pytest.param(REPLACED, "drain", "192.0.2.2", False, id="another server"),
+        pytest.param(RENAMED.replace(WEB2, WEB2 + WEB3), "drain", "192.0.2.1", False, id="renamed"),
+        pytest.param(NAMED.replace(".2.2", ".2.9"), "drain", "192.0.2.2", False, id="renumbered"),
+        pytest.param(NAMED.replace(WEB2, ""), "drain", "192.0.2.2", False, id="retired"),
+    ],
+)
+def test_reload_warns_if_a_machine_may_have_lost_its_override(tmp_path, new, kind, address, warns):
+    loader = ConfigLoader(tmp_path)
+    names = ("a.example.org", "b.example.org")
+    overrides = [Override(name, address, kind, "move", "kim", 0.0) for name in names]
+    warning = (
+        f"web1 was removed, and its {kind} does not cover the new addresses of app1; "
+        f"if you renamed web1, run dnslbctl {kind} app1 --reason TEXT to keep it out of DNS"
+    )
+    warnings = possible_rename_warnings(loader.load(NAMED), loader.load(new), overrides)
+    assert warnings == ([warning] if warns else [])
