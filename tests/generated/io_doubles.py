@@ -131,6 +131,18 @@ class FakeCheckBackend:
         self._active_checks.append(check)
         return check
 
+    async def run_once(self, monitor: Monitor) -> CheckResult:
+        """Run a check outside the prober's schedule."""
+        check = _FakeCheck(None)
+        if monitor.cname is not None:
+            await self._check_cname_target(check, monitor)
+        else:
+            self._schedule_result(check, monitor, monitor.host)
+        with trio.move_on_after(monitor.time_limit_s):
+            await trio.sleep_until(check.due_at)
+            return check.result
+        return result.timed_out(monitor.time_limit_s)
+
     def _state_of(self, monitor: Monitor, address: str) -> str:
         return self._truth.state_seen_by(self._agent, server_at(address))
 

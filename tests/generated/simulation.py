@@ -27,10 +27,12 @@ import trio
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader
+from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.result import CheckResult
 from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.fake_clock import FakeClock
 from tests.generated import config_files, io_doubles, receiver
@@ -186,6 +188,10 @@ class Simulation(trio.abc.HostnameResolver):
     def open_check_backend(self, *arguments: Any) -> io_doubles.FakeCheckBackend:
         return io_doubles.FakeCheckBackend(self.truth, *arguments)
 
+    async def run_check(self, monitor: Monitor, names: object) -> CheckResult:
+        backend = self.open_check_backend(None, io_doubles.EmptyTrustStore(), lambda: None)
+        return await backend.run_once(monitor)
+
     async def play(self, log: Log) -> None:
         """Perform the scenario's steps. Raises `Violation`."""
         await ScenarioRunner(self.truth, self, log).run()
@@ -332,6 +338,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.providers.exec.command.capture_command": simulation.run_dns_command,
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
+        "dnslb.daemon.health_sources.HealthSourceManager.run_check": simulation.run_check,
         "dnslb.sources.prober.prober.Prober": partial(
             Prober,
             open_backend=simulation.open_check_backend,

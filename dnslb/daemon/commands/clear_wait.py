@@ -14,8 +14,9 @@ from dnslb.api.server_names import server_list
 from dnslb.api.text import join_limited, plural
 from dnslb.daemon.commands.affected_records import Record
 from dnslb.daemon.commands.clear_evidence import ClearEvidence
+from dnslb.daemon.commands.cleared_cnames import ClearedCnames
 from dnslb.daemon.commands.propagation_wait import cleared_records
-from dnslb.daemon.commands.propagation_waiter import PropagationWaiter
+from dnslb.daemon.commands.propagation_waiter import REPLY_MARGIN_S, PropagationWaiter
 from dnslb.daemon.commands.server_comparison import Excuse, find_excuses, is_failing
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
@@ -23,8 +24,6 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
 
-REPLY_MARGIN_S = 1.0
-"""How long before the timeout the checks end, so that unchecked names do not fail the command."""
 _RECOVERY_POLL_S = 1.0
 _EXCUSE_TEXTS = {
     Excuse.HAS_ENOUGH: "enough other addresses are healthy",
@@ -41,14 +40,23 @@ class ClearWait:
         command: Command,
         waiter: PropagationWaiter,
         evidence: ClearEvidence,
+        cnames: ClearedCnames,
     ) -> None:
         self._status = status
         self._command = command
         self._waiter = waiter
         self._evidence = evidence
+        self._cnames = cnames
 
     async def wait(self, deadline_mono: float) -> str | None:
         """Return None on success, or else the reason for failure; see `PropagationWaiter.wait`."""
+        if blocker := await self._wait_for_own_names(deadline_mono):
+            return blocker
+        pairs = [(record.name, record.address) for record in self._records()]
+        problem = await self._cnames.find_problem(pairs, deadline_mono - REPLY_MARGIN_S)
+        return problem and f"{problem}; this does not withdraw the server, so drain it again"
+
+    async def _wait_for_own_names(self, deadline_mono: float) -> str | None:
         if blocker := await self._check_while_waiting(deadline_mono):
             return blocker
         with trio.move_on_at(deadline_mono - REPLY_MARGIN_S):
@@ -88,6 +96,7 @@ class ClearWait:
                 yield f"{_describe(self._status.value, excused)}; ignored, because {text}"
         if names := self._evidence.unchecked_names(records):
             yield f"--timeout left no time to check {plural(len(names), 'name')}"
+        yield from self._cnames.describe_exceptions()
 
 
 def describe_failures(status: Status, command: Command, reply: RespondToCommand) -> tuple[str, ...]:

@@ -30,6 +30,8 @@ class _Target:
     addresses_by_rtype: dict[str, set[str]] = field(default_factory=dict)
     """The last known addresses. A record type is missing until a lookup of it has succeeded."""
     attempted_mono: float = -math.inf
+    managed_name: str = ""
+    """The first managed name in its chain of CNAMEs, if there is one."""
 
 
 class CnameTargets:
@@ -46,6 +48,10 @@ class CnameTargets:
             for name, target in self._targets.items()
             if any(not addresses.isdisjoint(known) for known in target.addresses_by_rtype.values())
         }
+
+    def managed_by_target(self) -> dict[str, str]:
+        """Return the managed name of each target that last resolved through one."""
+        return {name: t.managed_name for name, t in self._targets.items() if t.managed_name}
 
     def unresolved(self, address: str) -> list[str]:
         """Return the targets that may lead to ``address``, because no lookup has succeeded."""
@@ -87,7 +93,8 @@ class CnameTargets:
             return  # The last known addresses stay; without any, `unresolved` lists the target.
         finally:
             target.attempted_mono = mono_s()
-        addresses = result.records if managed.isdisjoint(result.aliases) else ()
+        target.managed_name = next((alias for alias in result.aliases if alias in managed), "")
+        addresses = () if target.managed_name else result.records
         for rtype in _ADDRESS_RTYPES:
             if rtype != result.failed_rtype:
                 target.addresses_by_rtype[rtype] = {a for a in addresses if rtype_of(a) == rtype}

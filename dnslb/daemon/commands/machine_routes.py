@@ -1,15 +1,17 @@
 """Finds the records that lead clients to a drained machine, although the drain selects others.
 
-No I/O. `AddressOwners` and `CnameTargets` supply the facts that the status lacks.
+No I/O. `AddressOwners`, `CnameTargets` and `CnameSiteChecks` supply what the status lacks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.daemon.commands.address_owners import AddressOwners
 from dnslb.daemon.commands.affected_records import name_value_pairs
+from dnslb.daemon.commands.cname_site_checks import CnameSiteChecks
+from dnslb.daemon.commands.cname_sites import CnameSite, find_cname_sites
 from dnslb.daemon.commands.cname_targets import CnameTargets
 from dnslb.model.cname import is_cname_target
 from dnslb.model.views.removed_addresses import removed_records
@@ -25,6 +27,7 @@ class MachineRoutes:
 
     owners: AddressOwners
     targets: CnameTargets
+    site_checks: CnameSiteChecks
 
     def servers_of(self, status: Status, selector: str, addresses: Collection[str]) -> set[str]:
         """Return the server that ``selector`` names, or else those that have ``addresses``."""
@@ -61,6 +64,10 @@ class MachineRoutes:
                 if is_cname_target(value) or lb is None or value not in lb.addresses:
                     routes.add((name, value))
         return frozenset(routes)
+
+    def cname_sites(self, status: Status, pairs: Iterable[tuple[str, str]]) -> list[CnameSite]:
+        """Return the sites of the CNAMEs that lead to these pairs of a name and an address."""
+        return find_cname_sites(status, pairs, self.targets.managed_by_target())
 
     def _current_owners(self, status: Status) -> Mapping[str, str]:
         # The status may not reflect a reload yet.

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from enum import Enum, auto
-from typing import NamedTuple
 
 from dnslb.api.server_names import server_of
 from dnslb.daemon.commands.affected_records import Record
 from dnslb.model.balancers.loadbalancer import rtype_of
-from dnslb.model.cname import is_cname_target
-from dnslb.model.names import plain_name
 from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import LoadBalancerView, Status
 
@@ -21,13 +18,6 @@ class Excuse(Enum):
     HAS_ENOUGH = auto()
     FAILS_EVERYWHERE = auto()
     UNCHECKED = auto()  # the first check since a restart is still queued
-
-
-class CnameOutage(NamedTuple):
-    """A CNAME that is down, and has a target in which a working server is drained."""
-
-    name: str
-    began_during_drain: bool
 
 
 def names_that_need(records: Iterable[Record]) -> list[str]:
@@ -51,51 +41,6 @@ def _is_needed(lb: LoadBalancerView, address: str) -> bool:
         for view, kind in overridden
     )
     return is_drained_and_up and alternatives <= lb.failing_since.keys() - forced_up
-
-
-def find_cname_outages(status: Status, records: Iterable[Record]) -> Iterator[CnameOutage]:
-    """Yield the outages of CNAMEs that one of these drained addresses might end.
-
-    A CNAME's checks reach only the addresses that its targets publish, so none of them shows
-    whether it works on a drained server.
-    """
-    down_cnames = [lb for lb in status.loadbalancers.values() if _is_down_cname(lb)]
-    if not down_cnames:
-        return
-    drained_wall_by_target = _drain_times_by_target(status, records)
-    for lb in down_cnames:
-        targets = (drained_wall_by_target.keys() & lb.failing_since.keys()) - lb.excluded
-        if targets:
-            is_new = any(lb.failing_since[t] >= drained_wall_by_target[t] for t in targets)
-            yield CnameOutage(lb.name, began_during_drain=is_new)
-
-
-def is_behind_cname(status: Status, records: Iterable[Record]) -> bool:
-    """Return whether a CNAME has a target in which one of these working addresses is drained."""
-    values = {value for lb in status.loadbalancers.values() for value in lb.addresses}
-    targets = set(filter(is_cname_target, values))
-    return bool(targets) and not targets.isdisjoint(_drain_times_by_target(status, records))
-
-
-def _is_down_cname(lb: LoadBalancerView) -> bool:
-    has_failing_target = any(map(is_cname_target, lb.failing_since))
-    return has_failing_target and set(lb.addresses) - lb.excluded <= lb.failing_since.keys()
-
-
-def _drain_times_by_target(status: Status, records: Iterable[Record]) -> dict[str, float]:
-    """Return when a working address was drained, by the CNAME target that would lead to it."""
-    wall_by_name = {
-        plain_name(record.name): view.override.created_wall
-        for record in records
-        for view in record.endpoints
-        if view.override and view.override.kind == "drain" and not is_failing(record)
-    }
-    for steered_view in status.steered.values():
-        pools = wall_by_name.keys() & {plain_name(pool.name) for pool in steered_view.steered.pools}
-        if pools:
-            name = plain_name(steered_view.steered.name)
-            wall_by_name[name] = min(wall_by_name[pool] for pool in pools)
-    return {f"{name}.": wall for name, wall in wall_by_name.items()}
 
 
 def is_failing(record: Record) -> bool:

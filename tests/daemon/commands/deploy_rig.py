@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
@@ -12,6 +12,7 @@ import trio
 
 from dnslb.control.stop_advice import fetch_stop_advice
 from dnslb.daemon.commands.address_owners import AddressOwners
+from dnslb.daemon.commands.cname_site_checks import CnameSiteChecks
 from dnslb.daemon.commands.cname_targets import CnameTargets
 from dnslb.daemon.commands.machine_routes import MachineRoutes
 from dnslb.daemon.commands.submit import DaemonOperations
@@ -38,7 +39,7 @@ TICK_S = 10.0
 
 def no_routes() -> MachineRoutes:
     """Return the routes of an installation without ``[servers]`` and CNAME records."""
-    return MachineRoutes(AddressOwners({}), CnameTargets(pytest.fail))
+    return MachineRoutes(AddressOwners({}), CnameTargets(pytest.fail), CnameSiteChecks(pytest.fail))
 
 
 def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
@@ -51,7 +52,9 @@ def alias(label: str, *targets: str) -> LoadBalancer:
     """Return a CNAME load balancer, with its targets in the order of their priorities."""
     name = f"{label}.example.org"
     endpoints = (
-        cname_endpoint(name, Endpoint(Monitor("tcp", target, 80), target, priority), target)
+        cname_endpoint(
+            name, Endpoint(Monitor("http", target, 80, f"/{label}"), target, priority), target
+        )
         for priority, target in enumerate(targets)
     )
     return make_balancer(name, *endpoints, record="CNAME", ttl=30)
@@ -67,6 +70,8 @@ class DeployRig:
         self.queued: set[str] = set()
         """The names whose first checks are still queued at most agents, as after a restart."""
         self.check_duration_s = 0.01
+        self.next_results: list[bool | None] = []
+        """The results of the leader's next one-off checks, whatever is broken."""
         self.lookups: dict[str, LookupResult[str]] = {}
         self.steered: dict[str, Any] = {}
         self.store_error = ""
@@ -87,7 +92,9 @@ class DeployRig:
             refresh_zone=pytest.fail,
             forecast=pytest.fail,
             check_deletion=pytest.fail,
-            routes=MachineRoutes(self.owners, CnameTargets(self._look_up)),
+            routes=MachineRoutes(
+                self.owners, CnameTargets(self._look_up), CnameSiteChecks(self._run_check)
+            ),
         )
         self.operations.observe_state(self.sim.state)
 
@@ -158,6 +165,12 @@ class DeployRig:
         self._votes |= votes
         self.report()
         return votes
+
+    async def _run_check(self, monitor: Monitor, names: Collection[str]) -> tuple[bool | None, str]:
+        await trio.sleep(self.check_duration_s)
+        if self.next_results:
+            return self.next_results.pop(0), ""
+        return (monitor.path[1:], monitor.host) not in self.broken, ""
 
     async def _query(self, zone: str, key: RRsetKey) -> ServedAnswers:
         await trio.sleep(0.01)

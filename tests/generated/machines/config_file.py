@@ -40,11 +40,11 @@ def _settings(world: World, service: Service) -> dict[str, object]:
     if service.enough:
         settings["enough"] = service.enough
     if service.is_cname:
-        targets = [m.host for m in machines] if service.group else [f"s1.{ZONE}", f"s2.{ZONE}"]
+        targets = [f"{label}.{ZONE}" for label in service.target_labels]
         settings["record"] = "CNAME"
         settings["endpoints"] = [
             {"monitor": f"http://{target}/", "priority": priority}
-            for priority, target in enumerate(targets)
+            for priority, target in enumerate(targets or [m.host for m in machines])
         ]
     elif world.fleet.is_named:
         settings["endpoints"] = [service.group]

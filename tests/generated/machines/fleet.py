@@ -36,6 +36,8 @@ class Fleet(CompactRepr):
     """Whether the file has [servers] tables. Otherwise, commands list a machine's addresses."""
     detects_checks: bool = False
     """Whether the group web has bare addresses instead of URLs."""
+    has_chain: bool = False
+    """Whether it has `CHAIN`."""
 
 
 @dataclass(frozen=True)
@@ -47,6 +49,8 @@ class Service:
     """The group whose machines serve it; "" if it only points to other names."""
     enough: int = 0
     is_cname: bool = False
+    target_labels: tuple[str, ...] = ()
+    """The services to which a CNAME points, by priority; without any, the machines' host names."""
 
     @property
     def fqdn(self) -> str:
@@ -62,8 +66,10 @@ EXTRA_SERVICES = {
     # A CNAME to the machines' host names, which dnslb does not manage.
     "alias": Service("alias", is_cname=True),
     # A CNAME to s1, or else to s2.
-    "front": Service("front", "", is_cname=True),
+    "front": Service("front", "", is_cname=True, target_labels=("s1", "s2")),
 }
+CHAIN = Service("chain", is_cname=True, target_labels=("front",))
+"""A site of its own on the machines, which clients reach through the extra service front."""
 
 
 @dataclass(eq=False)
@@ -110,6 +116,8 @@ class World:
         self.database_primary = self.machines[0]
         self.services = [Service(f"s{number}") for number in range(1, fleet.websites + 1)]
         self.services += [EXTRA_SERVICES[label] for label in fleet.extras]
+        if fleet.has_chain:
+            self.services.append(CHAIN)
         self.released_services: list[Service] = []
         """The services that the file no longer has. Clients still use their records."""
 

@@ -18,6 +18,15 @@ REGRESSION_FLEETS = {
     "the only working server is safe to stop": Fleet(
         1, (Step("drain", 1, how="others-crash"),), ttl=20
     ),
+    "the only working server behind a chain of CNAMEs is safe to stop": Fleet(
+        1, (Step("break_service", 2, "chain"), _DRAIN, _DRAIN), extras=("front",), has_chain=True
+    ),
+    "a deploy continues after it has broken the site of a CNAME": Fleet(
+        1,
+        (Step("deploy", target="chain", how="breaks", period=2),),
+        extras=("front",),
+        has_chain=True,
+    ),
     "a deploy deletes the A record": Fleet(1, (Step("lose_ipv4", 2), _DEPLOY), is_dual_stack=True),
     "a renamed server loses its drain": Fleet(
         1,

@@ -1,0 +1,129 @@
+"""Runs a CNAME's check on single servers, to compare a drained or cleared one with the others.
+
+The agents' votes cannot do that: they check only the addresses that a target publishes, and any
+one of them passes the check. These results come from the leader alone, so only a difference
+between servers fails a command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from enum import Enum, auto
+
+import trio
+
+from dnslb.api.text import join_limited
+from dnslb.daemon.commands.cname_sites import CnameSite, SiteCheck
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.cname import is_cname_target
+
+RunCheck = Callable[[Monitor, Collection[str]], Awaitable[tuple[bool | None, object]]]
+"""Runs one check for the given published names. Its first result is None if it is inconclusive."""
+ROUND_S_MAX = 10.0
+"""The time for checking all sites once."""
+_PARALLEL_SITES_MAX = 8
+_NAMES_SHOWN_MAX = 3
+
+
+class Finding(Enum):
+    """What a drain or clear means for the site of a CNAME."""
+
+    WORKS = auto()
+    HARMED = auto()  # it works only on the drained server, or fails only on the cleared one
+    WORKS_NOWHERE = auto()
+    UNCHECKED = auto()
+
+
+Findings = Mapping[CnameSite, Finding]
+
+
+def list_names(findings: Findings, *wanted: Finding) -> str:
+    """List the CNAMEs with one of the ``wanted`` findings; "" if there are none."""
+    names = {site.name for site, finding in findings.items() if finding in wanted}
+    return join_limited(sorted(names), _NAMES_SHOWN_MAX) if names else ""
+
+
+class CnameSiteChecks:
+    """Judges sites by checks from this instance, within `ROUND_S_MAX` and a deadline."""
+
+    def __init__(self, run_check: RunCheck) -> None:
+        self._run_check = run_check
+
+    async def judge_drained(self, sites: Sequence[CnameSite], deadline_mono: float) -> Findings:
+        """Find out whether each site works without its address."""
+        return await _judge_all(sites, self._judge_drained, deadline_mono)
+
+    async def judge_cleared(self, sites: Sequence[CnameSite], deadline_mono: float) -> Findings:
+        """Find out whether each site works on its address."""
+        return await _judge_all(sites, self._judge_cleared, deadline_mono)
+
+    async def _judge_drained(self, site: CnameSite) -> Finding:
+        remaining = site.other_addresses
+        if rtype_of(site.address) == "A":  # Many clients have no IPv6.
+            remaining = _others_of_same_family(site) or remaining
+        return await self._compare(site, remaining, [site.address])
+
+    async def _judge_cleared(self, site: CnameSite) -> Finding:
+        # This instance may be unable to reach one family.
+        return await self._compare(site, [site.address], _others_of_same_family(site))
+
+    async def _compare(
+        self, site: CnameSite, required: Sequence[str], reference: Sequence[str]
+    ) -> Finding:
+        """Require a pass on one of the ``required`` addresses, if a ``reference`` one passes."""
+        if await self._passes_on_any(site, required):
+            return Finding.WORKS
+        works_on_reference = await self._passes_on_any(site, reference)
+        # One lost request must not stop a deploy.
+        passes = await self._passes_on_any(site, required)
+        if passes is None:
+            return Finding.UNCHECKED
+        if passes:
+            return Finding.WORKS
+        return Finding.HARMED if works_on_reference else Finding.WORKS_NOWHERE
+
+    async def _passes_on_any(self, site: CnameSite, addresses: Iterable[str]) -> bool | None:
+        """Return None if no address has a conclusive result."""
+        result = None
+        for address in addresses:
+            results = [await self._check(check, address) for check in site.checks]
+            if all(results):
+                return True
+            if False in results:
+                result = False
+        return result
+
+    async def _check(self, check: SiteCheck, address: str) -> bool | None:
+        monitor, names = check
+        assert monitor.cname is not None
+        cname = replace(monitor.cname, target=address) if is_cname_target(address) else None
+        is_healthy, _ = await self._run_check(replace(monitor, host=address, cname=cname), names)
+        return is_healthy
+
+
+def _others_of_same_family(site: CnameSite) -> tuple[str, ...]:
+    return tuple(a for a in site.other_addresses if rtype_of(a) == rtype_of(site.address))
+
+
+async def _judge_all(
+    sites: Sequence[CnameSite],
+    judge: Callable[[CnameSite], Awaitable[Finding]],
+    deadline_mono: float,
+) -> Findings:
+    findings = dict.fromkeys(sites, Finding.UNCHECKED)
+    if not findings:
+        return findings
+    # The time may not suffice for all, so known outages come first.
+    queue = iter(sorted(findings, key=lambda site: not site.is_voted_down))
+
+    async def work() -> None:
+        for site in queue:
+            findings[site] = await judge(site)
+
+    with trio.move_on_at(deadline_mono), trio.move_on_after(ROUND_S_MAX):
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(len(findings), _PARALLEL_SITES_MAX)):
+                nursery.start_soon(work)
+    return findings

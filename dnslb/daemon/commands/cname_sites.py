@@ -1,0 +1,96 @@
+"""Finds the CNAME load balancers whose clients reach a server through another name. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.cname import is_cname_target
+from dnslb.model.grouping import group_pairs
+from dnslb.model.names import plain_name
+from dnslb.model.views.status import LoadBalancerView, Status
+
+
+class SiteCheck(NamedTuple):
+    """A check of a CNAME's target, with the names to which it may follow redirects."""
+
+    monitor: Monitor
+    redirect_names: tuple[str, ...]
+
+
+class CnameSite(NamedTuple):
+    """The service of a CNAME on one address of a name to which that CNAME leads."""
+
+    name: str
+    checks: tuple[SiteCheck, ...]
+    address: str
+    """An address or, in the middle of a chain, a CNAME target."""
+    other_addresses: tuple[str, ...]
+    """What the address's own name publishes besides it."""
+    is_voted_down: bool
+
+
+def find_cname_sites(
+    status: Status, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
+) -> list[CnameSite]:
+    """Return the sites on these pairs of a name and an address, unless the address fails there.
+
+    ``managed_by_target`` has the managed names to which unmanaged targets lead.
+    """
+    lbs = status.loadbalancers
+    cnames_by_target = group_pairs((t, lb) for lb in lbs.values() for t in _targets_in_use(lb))
+    if not cnames_by_target:
+        return []
+    links = [(t, _as_target(lb.name)) for t, cnames in cnames_by_target.items() for lb in cnames]
+    links += ((_as_target(name), target) for target, name in managed_by_target.items())
+    for view in status.steered.values():
+        if view.state != "inactive":
+            steered = view.steered
+            links += ((_as_target(pool), _as_target(steered.name)) for pool in steered.pool_names)
+    aliases_by_target = group_pairs(links)
+    sites: list[CnameSite] = []
+    for name, address in pairs:
+        if name not in lbs or address in lbs[name].failing_since:
+            continue
+        others = tuple(value for value in lbs[name].published or () if value != address)
+        sites += (
+            CnameSite(cname.name, checks, address, others, target in cname.failing_since)
+            for target in _with_aliases(_as_target(name), aliases_by_target)
+            for cname in cnames_by_target.get(target, ())
+            if (checks := tuple(_checks_of(status, cname, target)))
+        )
+    return sites
+
+
+def _as_target(name: str) -> str:
+    return f"{plain_name(name)}."
+
+
+def _targets_in_use(lb: LoadBalancerView) -> list[str]:
+    """Return the targets that clients get, and during an outage all that could end it."""
+    targets = {value for value in (*lb.desired, *(lb.published or ())) if is_cname_target(value)}
+    if lb.state == "down":
+        targets |= set(filter(is_cname_target, lb.addresses)) - lb.excluded
+    return sorted(targets)
+
+
+def _with_aliases(target: str, aliases_by_target: Mapping[str, Iterable[str]]) -> Iterator[str]:
+    """Yield a target and each name that leads to it, through any number of others."""
+    seen = {target}
+    pending = [target]
+    while pending:
+        current = pending.pop()
+        yield current
+        aliases = set(aliases_by_target.get(current, ())) - seen
+        seen |= aliases
+        pending += sorted(aliases)
+
+
+def _checks_of(status: Status, cname: LoadBalancerView, target: str) -> Iterator[SiteCheck]:
+    """Yield the checks that go to the target itself; that of another host may not apply to it."""
+    for view in cname.endpoints:
+        monitor = view.endpoint.monitor
+        if view.endpoint.address == monitor.host == target:
+            index = status.monitors.index_of.get(monitor)
+            yield SiteCheck(monitor, () if index is None else status.monitors.names_of(index))
