@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from tests.generated.blind_spots import Cause, Periods
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.ipv4_rules import ipv4_replaced_from
-from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, may_wait_until
+from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, dual_stack_targets, may_wait_until
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
@@ -489,16 +489,19 @@ def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
 
 
 def _allow_kept_ipv6(balancer: Balancer, bounds: PublicationBounds) -> None:
-    """Let the last IPv6 addresses stay for a while after they have failed."""
+    """Let the last IPv6 addresses stay for a while after they fail, or the name moves."""
     wait_s = max(0, LAST_IPV6_WAIT_S - balancer.name.down_after)
-    for entry in balancer.listed_entries:
-        down_from = bounds.down_from.get(entry.value, NEVER)
-        if not entry.is_ipv4 and down_from < NEVER:
-            kept_until = min(
-                balancer.blind_spots.all.after_total(down_from, wait_s),
-                may_wait_until(balancer, entry, bounds.required_from),
-            )
-            bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)
+    for entry in (entry for entry in balancer.listed_entries if not entry.is_ipv4):
+        forbidden_from = bounds.forbidden_from[entry.value]
+        if (down_from := bounds.down_from.get(entry.value, NEVER)) < NEVER:
+            wait_ends_at = balancer.blind_spots.all.after_total(down_from, wait_s)
+        elif dual_stack_targets(balancer, entry):
+            # Like `up-after`, this wait begins again in a new process.
+            wait_ends_at = balancer.blind_spots.end_of_up_after(forbidden_from, LAST_IPV6_WAIT_S)
+        else:
+            continue
+        kept_until = min(wait_ends_at, may_wait_until(balancer, entry, bounds.required_from))
+        bounds.forbidden_from[entry.value] = max(forbidden_from, kept_until)
 
 
 def _skip_times(

@@ -13,15 +13,24 @@ LAST_IPV6_WAIT_S = 15
 def may_wait_until(
     balancer: Balancer, entry: ServerEntry, required_from: Mapping[str, float]
 ) -> float:
-    """Return from when a failed address is certainly not one of the last IPv6 ones, which wait."""
+    """Return from when an address is certainly not one of the last IPv6 ones, which wait."""
     entries = balancer.listed_entries
     has_ipv4_peer = any(e.is_ipv4 and e.priority == entry.priority for e in entries)
-    if entry.is_ipv4 or not entry.is_listed or not has_ipv4_peer:
+    targets = dual_stack_targets(balancer, entry)
+    if entry.is_ipv4 or not entry.is_listed or not (has_ipv4_peer or targets):
         return LONG_AGO
-    if entry.override_kind:
+    if entry.override_kind in ("drain", "force-down"):
         return entry.override_changed_at + 1
-    replacements = (e for e in entries if not e.is_ipv4 or e.priority != entry.priority)
-    return min(required_from.get(e.value, NEVER) for e in replacements)
+    waiting_priorities = {entry.priority, *targets}
+    replacements = (e for e in entries if not e.is_ipv4 or e.priority not in waiting_priorities)
+    peers = (e for e in replacements if e is not entry)
+    return min((required_from.get(e.value, NEVER) for e in peers), default=NEVER)
+
+
+def dual_stack_targets(balancer: Balancer, entry: ServerEntry) -> set[int]:
+    """Return the priorities, other than the entry's, that have listed both address families."""
+    others = [e for e in balancer.entries_by_server.values() if e.priority != entry.priority]
+    return {e.priority for e in others if e.is_ipv4} & {e.priority for e in others if not e.is_ipv4}
 
 
 def must_keep_aaaa_record(

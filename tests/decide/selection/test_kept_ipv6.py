@@ -27,6 +27,18 @@ def with_failed_ipv6(*priorities, **policy) -> ControllerSim:
     return sim
 
 
+def in_failback_without_ipv6(**options) -> ControllerSim:
+    sim = healthy_sim(settings_of(PRIMARY, STANDBY, **options))
+    sim.vote_all(dict.fromkeys(PRIMARY, "down"))
+    sim.wait(16)
+    sim.vote_all({PRIMARY_V4: "up"})
+    return sim
+
+
+def has_deleted_an_rrset(sim: ControllerSim) -> bool:
+    return not all(change.after for plan in sim.applied_plans for change in plan.changes)
+
+
 @pytest.mark.parametrize(("down_after_s", "wait_s"), [(0, 15), (10, 15), (20, 20)])
 def test_last_ipv6_address_leaves_15_s_after_its_failure(down_after_s, wait_s):
     sim = with_failed_ipv6(PRIMARY, STANDBY, down_after_s=down_after_s)
@@ -50,7 +62,7 @@ def test_shared_outage_never_deletes_the_aaaa_record():
     for votes in [*failures, {PRIMARY_V4: "up"}, "up"]:
         sim.vote_all(votes)
         sim.wait(5)
-    assert all(change.after for plan in sim.applied_plans for change in plan.changes)
+    assert not has_deleted_an_rrset(sim)
 
 
 @pytest.mark.parametrize("command", ["drain", "force-down"])
@@ -91,3 +103,78 @@ def test_wait_does_not_extend_the_deadline_of_the_guarantee():
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
     sim.wait(31)
     assert "failover-blocked" in sim.alert_kinds()
+
+
+@pytest.mark.parametrize("ipv6_vote", ["down", "unknown"])
+def test_failback_keeps_the_aaaa_record_until_ipv6_passes(ipv6_vote):
+    sim = in_failback_without_ipv6()
+    sim.vote_all({PRIMARY_V6: ipv6_vote})
+    sim.wait(10)
+    assert f"{STANDBY_V6} stays in DNS for up to 15 s" in sim.status.loadbalancers[NAME].sentence
+    sim.vote_all("up")
+    assert published(sim) == PRIMARY
+    assert not has_deleted_an_rrset(sim)
+
+
+def test_failback_waits_15_s_for_ipv6():
+    sim = in_failback_without_ipv6()
+    sim.wait(14.5)
+    assert (published(sim), critical_kinds(sim)) == ((PRIMARY_V4, STANDBY_V6), set())
+    sim.wait(1)
+    assert published(sim) == (PRIMARY_V4,)
+
+
+@pytest.mark.slow
+def test_standby_that_leaves_late_needs_no_approval():
+    sim = in_failback_without_ipv6(names=10)
+    sim.wait(16)
+    assert (published(sim), sim.held_ids()) == ((PRIMARY_V4,), [])
+
+
+@pytest.mark.parametrize("command", ["drain", "force-down"])
+@pytest.mark.parametrize("address", [PRIMARY_V6, STANDBY_V6])
+def test_override_of_either_ipv6_address_ends_the_wait_of_a_failback(command, address):
+    sim = in_failback_without_ipv6()
+    assert sim.command(command, address).ok
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_failure_of_the_kept_address_does_not_prolong_the_wait_of_a_failback():
+    sim = in_failback_without_ipv6()
+    sim.wait(10)
+    sim.vote_all({STANDBY_V6: "down"})
+    sim.wait(5.5)
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_move_does_not_prolong_the_wait_of_a_failed_address():
+    sim = with_failed_ipv6(PRIMARY, STANDBY)
+    sim.wait(10)
+    sim.vote_all({STANDBY_V6: "down", PRIMARY_V4: "down"})
+    assert published(sim) == (STANDBY_V4, PRIMARY_V6)
+    sim.wait(5.5)
+    assert published(sim) == (STANDBY_V4,)
+
+
+def test_move_to_a_standby_that_lost_ipv6_earlier_does_not_wait():
+    sim = healthy_sim(settings_of(PRIMARY, STANDBY))
+    sim.vote_all({STANDBY_V6: "down"})
+    sim.wait(16)
+    sim.vote_all(dict.fromkeys(PRIMARY, "down"))
+    assert published(sim) == (STANDBY_V4,)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "order",
+    [PRIMARY + STANDBY, STANDBY + PRIMARY, (PRIMARY_V6, STANDBY_V6, PRIMARY_V4, STANDBY_V4)],
+)
+def test_outage_of_both_priorities_deletes_no_record(order):
+    sim = healthy_sim(settings_of(PRIMARY, STANDBY))
+    for vote in ("down", "up"):
+        sim.wait(16)
+        for address in order:
+            sim.vote_all({address: vote})
+            sim.wait(2)
+    assert published(sim) == PRIMARY
+    assert not has_deleted_an_rrset(sim)
