@@ -52,7 +52,7 @@ class ClearWait:
         """Return None on success, or else the reason for failure; see `PropagationWaiter.wait`."""
         if blocker := await self._wait_for_own_names(deadline_mono):
             return blocker
-        pairs = [(record.name, record.address) for record in self._records()]
+        pairs = [(r.name, r.address) for r in self._records() if not is_failing(r)]
         problem = await self._cnames.find_problem(pairs, deadline_mono - REPLY_MARGIN_S)
         return problem and f"{problem}; this does not withdraw the server, so drain it again"
 

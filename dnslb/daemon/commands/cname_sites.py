@@ -34,7 +34,7 @@ class CnameSite(NamedTuple):
 def find_cname_sites(
     status: Status, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
 ) -> list[CnameSite]:
-    """Return the sites on these pairs of a name and an address, unless the address fails there.
+    """Return the sites on these pairs of a name and an address.
 
     ``managed_by_target`` has the managed names to which unmanaged targets lead.
     """
@@ -51,7 +51,7 @@ def find_cname_sites(
     aliases_by_target = group_pairs(links)
     sites: list[CnameSite] = []
     for name, address in pairs:
-        if name not in lbs or address in lbs[name].failing_since:
+        if name not in lbs:
             continue
         others = tuple(value for value in lbs[name].published or () if value != address)
         sites += (
@@ -61,6 +61,12 @@ def find_cname_sites(
             if (checks := tuple(_checks_of(status, cname, target)))
         )
     return sites
+
+
+def is_down(status: Status, name: str, address: str) -> bool:
+    """Return whether the address is voted down in that name."""
+    lb = status.loadbalancers.get(name)
+    return lb is not None and address in lb.failing_since
 
 
 def _as_target(name: str) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from dnslb.daemon.commands.address_owners import AddressOwners
 from dnslb.daemon.commands.affected_records import name_value_pairs
 from dnslb.daemon.commands.cname_site_checks import CnameSiteChecks
-from dnslb.daemon.commands.cname_sites import CnameSite, find_cname_sites
+from dnslb.daemon.commands.cname_sites import CnameSite, find_cname_sites, is_down
 from dnslb.daemon.commands.cname_targets import CnameTargets
 from dnslb.model.cname import is_cname_target
 from dnslb.model.views.removed_addresses import removed_records
@@ -66,8 +66,9 @@ class MachineRoutes:
         return frozenset(routes)
 
     def cname_sites(self, status: Status, pairs: Iterable[tuple[str, str]]) -> list[CnameSite]:
-        """Return the sites of the CNAMEs that lead to these pairs of a name and an address."""
-        return find_cname_sites(status, pairs, self.targets.managed_by_target())
+        """Return the sites of the CNAMEs on these names and addresses, unless those are down."""
+        working = (pair for pair in pairs if not is_down(status, *pair))
+        return find_cname_sites(status, working, self.targets.managed_by_target())
 
     def _current_owners(self, status: Status) -> Mapping[str, str]:
         # The status may not reflect a reload yet.

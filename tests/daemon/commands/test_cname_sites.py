@@ -163,8 +163,52 @@ async def test_server_that_starts_after_its_drain_has_ended_is_checked_too(
     async with leader(WWW, APP) as rig, trio.open_nursery() as nursery:
         await rig.run("drain", "web1", wait=False)
         await rig.fail("www", WEB1)
+        await rig.run("clear", "web1", wait=False)
         nursery.start_soon(start_with_a_broken_site)
         for _ in range(2):
             reply = await rig.run("clear", "web1")
             assert not reply.ok
             assert BROKEN in reply.sentences[-1]
+
+
+@pytest.mark.parametrize("start_s", [6, 21])
+@pytest.mark.parametrize("is_harmless", [True, False])
+@pytest.mark.parametrize("has_results", [True, False])
+async def test_server_that_starts_late_stays_drained_until_its_cname_passes(
+    autojump_clock: MockClock, start_s: int, is_harmless: bool, has_results: bool
+) -> None:
+    async def start() -> None:
+        await trio.sleep(start_s)
+        rig.next_results.clear()
+        rig.broken = set() if is_harmless else {("app", WEB1)}
+        await rig.fail("www")  # Only refreshes the votes.
+
+    async with leader(WWW, APP) as rig, trio.open_nursery() as nursery:
+        await rig.run("drain", "web1", wait=False)
+        await rig.fail("www", WEB1)
+        await rig.fail("app", WEB1)
+        rig.next_results = [] if has_results else [None] * 100
+        nursery.start_soon(start)
+        reply = await rig.run("clear", "web1", 25.0)
+        assert reply.ok == is_harmless
+        assert (WEB1 in rig.sim.dns(WWW.name, "A")) == is_harmless
+
+
+@pytest.mark.parametrize(("target", "stays_drained"), [(WWW_TARGET, True), (HOST2, False)])
+async def test_server_that_never_starts_stays_drained_only_if_a_cname_leads_to_it(
+    autojump_clock: MockClock, target: str, stays_drained: bool
+) -> None:
+    async with leader(WWW, alias("app", target)) as rig:
+        await rig.run("drain", "web1", wait=False)
+        await rig.fail("www", WEB1)
+        rig.next_results = [None] * 100
+        assert not (await rig.run("clear", "web1", 10.0)).ok
+        assert bool(rig.status.value.operator.overrides) == stays_drained
+
+
+async def test_replica_behind_a_cname_does_not_stop_a_deploy(autojump_clock: MockClock) -> None:
+    async with leader(WWW, site("db", enough=1), alias("app", "db.example.org.")) as rig:
+        await rig.fail("db", WEB1)
+        await rig.fail("app", WEB1)
+        await rig.run("drain", "web1", wait=False)
+        assert (await rig.run("clear", "web1")).ok
