@@ -449,9 +449,22 @@ class ExpectationModel:
                 )
         bounds.forbidden_from[FALLBACK_ADDRESS] = bounds.alternative_from(FALLBACK_ADDRESS)
         _allow_kept_ipv4(balancer, bounds)
-        _allow_kept_ipv6(balancer, bounds)
+        _allow_kept_ipv6(balancer, bounds, self._ipv6_awaited_until(balancer))
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
+
+    def _ipv6_awaited_until(self, balancer: Balancer) -> dict[int, float]:
+        """Return until when each priority may have an IPv6 address that awaits `up-after`."""
+        until_by_priority: dict[int, float] = {}
+        for entry in (e for e in balancer.entries_by_server.values() if not e.is_ipv4):
+            until = min(self.usable_from(balancer, entry), self.unusable_from(balancer, entry))
+            if until == NEVER:  # Its health is unknown once the votes for it have expired.
+                changed_at = self.truth.servers[entry.server].changed_at
+                until = changed_at + self.detection_s(balancer, entry.server) + LAST_IPV6_WAIT_S
+                until += REPORT_MAX_AGE_S if self.truth.stopped_agents else 0
+            previous = until_by_priority.get(entry.priority, LONG_AGO)
+            until_by_priority[entry.priority] = max(previous, until)
+        return until_by_priority
 
     def _add_all_down_policy(
         self, balancer: Balancer, bounds: PublicationBounds, down_from: float
@@ -488,16 +501,19 @@ def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
             bounds.forbidden_from[entry.value] = max(bounds.forbidden_from[entry.value], kept_until)
 
 
-def _allow_kept_ipv6(balancer: Balancer, bounds: PublicationBounds) -> None:
+def _allow_kept_ipv6(
+    balancer: Balancer, bounds: PublicationBounds, awaited_until: dict[int, float]
+) -> None:
     """Let the last IPv6 addresses stay for a while after they fail, or the name moves."""
     wait_s = max(0, LAST_IPV6_WAIT_S - balancer.name.down_after)
     for entry in (entry for entry in balancer.listed_entries if not entry.is_ipv4):
         forbidden_from = bounds.forbidden_from[entry.value]
         if (down_from := bounds.down_from.get(entry.value, NEVER)) < NEVER:
             wait_ends_at = balancer.blind_spots.all.after_total(down_from, wait_s)
-        elif dual_stack_targets(balancer, entry):
+        elif targets := dual_stack_targets(balancer, entry):
             # Like `up-after`, this wait begins again in a new process.
             wait_ends_at = balancer.blind_spots.end_of_up_after(forbidden_from, LAST_IPV6_WAIT_S)
+            wait_ends_at = max(wait_ends_at, *(awaited_until[priority] for priority in targets))
         else:
             continue
         kept_until = min(wait_ends_at, may_wait_until(balancer, entry, bounds.required_from))

@@ -255,7 +255,25 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
     lbs = tuple(dict.fromkeys(h.lb for h in held_changes))
     addresses = tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses)))
     held_ids = tuple(h.id for h in held_changes)
-    return AcceptedCommand(tuple(changes), message, lbs, addresses, held_ids=held_ids)
+    notes = _remaining_ipv6_notes(held_changes, context)
+    return AcceptedCommand(tuple(changes), message, lbs, addresses, held_ids=held_ids, notes=notes)
+
+
+def _remaining_ipv6_notes(
+    approved: Sequence[HeldChange], context: CommandContext
+) -> tuple[str, ...]:
+    """Point out an approval of only IPv4, which may split a name's clients between priorities."""
+    failbacks = [hold for hold in approved if hold.kind == "return"]
+    names = {h.lb for h in failbacks} - {h.lb for h in failbacks if h.change.key.rtype == "AAAA"}
+    ids = [
+        hold.id
+        for hold in context.held_changes_by_id.values()
+        if hold.kind == "return" and hold.lb in names and hold.change.key.rtype == "AAAA"
+    ]
+    if not ids:
+        return ()
+    command = f"approve {' '.join(ids)}" if len(ids) <= SUGGESTED_ARGUMENTS_MAX else "changes"
+    return (f"the failback of IPv6 needs its own approval; run dnslbctl {command}",)
 
 
 def _describe_held_changes(

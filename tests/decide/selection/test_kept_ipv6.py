@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.decide.guard.withdrawal_guard import failback_id
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.dual_stack import (
@@ -176,5 +177,57 @@ def test_outage_of_both_priorities_deletes_no_record(order):
         for address in order:
             sim.vote_all({address: vote})
             sim.wait(2)
+    assert published(sim) == PRIMARY
+    assert not has_deleted_an_rrset(sim)
+
+
+def with_ipv6_awaiting_approval() -> ControllerSim:
+    sim = in_failback_without_ipv6(failback="manual")
+    sim.vote_all("up")
+    response = sim.command("approve", failback_id(NAME, PRIMARY_V4))
+    assert f"dnslbctl approve {failback_id(NAME, PRIMARY_V6)}" in response.sentence
+    sim.wait(20)
+    assert published(sim) == (PRIMARY_V4, STANDBY_V6)
+    return sim
+
+
+def test_approval_of_ipv4_alone_leaves_the_aaaa_record_unchanged():
+    sim = with_ipv6_awaiting_approval()
+    assert f"{STANDBY_V6} stays in DNS until" in sim.status.loadbalancers[NAME].sentence
+    assert "held-return" in sim.alert_kinds()
+    assert "own approval" not in sim.command("approve", *sim.held_ids()).sentence
+    assert published(sim) == PRIMARY
+    assert not has_deleted_an_rrset(sim)
+
+
+@pytest.mark.parametrize(
+    "votes", [{STANDBY_V6: "down"}, {PRIMARY_V6: "down"}, {PRIMARY_V6: "unknown"}]
+)
+def test_wait_for_approval_ends_15_s_after_an_ipv6_address_stops_passing(votes):
+    sim = with_ipv6_awaiting_approval()
+    sim.vote_all(votes)
+    sim.wait(14.5)
+    assert f"{STANDBY_V6} stays in DNS for up to 15 s" in sim.status.loadbalancers[NAME].sentence
+    sim.wait(1)
+    assert published(sim) == (PRIMARY_V4,)
+
+
+@pytest.mark.parametrize("address", [PRIMARY_V6, STANDBY_V6])
+def test_drain_ends_the_wait_for_approval(address):
+    sim = with_ipv6_awaiting_approval()
+    assert sim.command("drain", address).ok
+    assert published(sim) == (PRIMARY_V4,)
+
+
+def test_failback_waits_for_an_ipv6_address_that_passes_but_is_damped():
+    sim = healthy_sim(settings_of(PRIMARY, STANDBY, up_after_s=20))
+    sim.wait(20)
+    sim.vote_all({PRIMARY_V6: "down"})
+    sim.vote_all("up")
+    sim.vote_all(dict.fromkeys(PRIMARY, "down"))
+    sim.vote_all("up")
+    sim.wait(38)
+    assert published(sim) == (PRIMARY_V4, STANDBY_V6)
+    sim.wait(3)
     assert published(sim) == PRIMARY
     assert not has_deleted_an_rrset(sim)
