@@ -78,6 +78,14 @@ class FailureRecorder:
             self._not_before_mono += _RETRY_DELAY_S
             self.due_mono = self._not_before_mono
 
+    def on_lease_acquired(self) -> None:
+        """End the retry delay, because a commit may have failed only for lack of the lease.
+
+        If the leader keeps stalling, every retry could otherwise fall into the next lapse.
+        """
+        self._not_before_mono = -math.inf
+        self._inputs = ({}, None)
+
     def _has_stored_deadline_ended(self, old_deadlines: Deadlines, deadlines: Deadlines) -> bool:
         """Return whether a failure that is stored, or about to be, has just lost its deadline."""
         is_committing = self._store.is_committing(CommitOwner.TIMERS)

@@ -131,3 +131,17 @@ def test_stored_failure_of_a_checked_address_lasts_while_no_leader_renews_it():
     sim.wait(700)
     sim.vote("a1", {A: "up"})
     assert blocked_sentences(sim)
+
+
+def test_timers_are_renewed_as_soon_as_a_lapsed_lease_is_regained():
+    sim = healthy_sim()
+    sim.holds_writes = True
+    sim.vote_all({A: "down"})
+    sim.wait(3)
+    sim.commit_errors.append("the lease has expired")
+    sim.wait(2)
+    assert sim.state.facts.failures[f"{WWW} {A}"].age_s < 3
+    sim.feed(LeaseChanged(None))
+    sim.feed(LeaseChanged(sim.make_lease()))
+    sim.wait(1)
+    assert sim.state.facts.failures[f"{WWW} {A}"].age_s >= 5
