@@ -143,9 +143,8 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     daemon_harness.provider_toml, daemon_harness.more = native_toml, ""
     daemon_harness.configure()
     daemon_harness.start()
-    daemon_harness.wait(
-        lambda: len(cloudflare_api.snapshots) >= 3
-    )  # The marker is deleted, posted and patched.
+    # The claim deletes the marker, and posts a new one.
+    daemon_harness.wait(lambda: len(cloudflare_api.snapshots) >= 2)
     daemon_harness.endpoints[1].up()
     daemon_harness.wait(lambda: IP_B in cloudflare_api.fields_at(WWW))
     assert (
@@ -159,9 +158,8 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         IP_A in {record["content"] for record in snapshot.values()}
         for snapshot in cloudflare_api.snapshots
     )
-    assert (
-        len(cloudflare_api.snapshots) == 5
-    )  # The recovery adds one record, and patches the marker.
+    # The recovery adds one record, and patches the marker.
+    assert len(cloudflare_api.snapshots) == 4
     assert "event=held" not in daemon_harness.log
     assert "unmanaged" not in daemon_harness.log
 
