@@ -206,9 +206,14 @@ def servers_ban_the_ipv4_checks(site, observer, views):
 
 
 def bad_deploy(site, observer, views):
-    for server in site.servers:
+    """The second server takes down the names with a standby, and the third all the others."""
+    primary, standby, third = site.servers
+    for server in (primary, standby):
         server.fail_requests(100)
         time.sleep(15)
+    site.wait(lambda: site.pager.messages)
+    third.fail_requests(100)
+    site.wait(lambda: len(site.pager.open_incidents) == 2)
     observer.wait_until_judged()
     views.assert_agreement(*site.servers, severity="critical")
     if len(site.members) > 1:
@@ -218,7 +223,9 @@ def bad_deploy(site, observer, views):
     for server in site.servers:
         server.fail_requests(0)
     assert_recovery(site, observer, views)
-    assert len({message["id"] for message in site.pager.messages}) == 1
+    first_title, second_title = {m["id"]: m["title"] for m in site.pager.messages}.values()
+    assert any(name in first_title for name in site.standby_names)
+    assert any(name in second_title for name in site.shared_names)
 
 
 def primary_is_drained_by_its_ipv4_address(site, observer, views):
