@@ -80,6 +80,7 @@ def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
     follower.set_state("down", now)
     follower.settle(policy, True, now)
     assert follower.flap_count(now.mono) == leader.flap_count(now.mono) == 1
+    assert follower.first_failure_mono == leader.first_failure_mono == START_TIME.mono + 1
 
 
 def test_transitions_between_unknown_and_up_are_not_flaps() -> None:

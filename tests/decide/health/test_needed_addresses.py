@@ -87,18 +87,52 @@ def test_servers_that_fail_in_turn_return_at_once():
         assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("stable_s", "expected"), [(280, (A, B)), (300, (B,)), (650, (B,))])
-@pytest.mark.parametrize("should_restart", [False, True])
-def test_alternative_is_stable_five_minutes_after_its_flap(stable_s, expected, should_restart):
-    sim = healthy_sim(make_balancer(WWW, A, B))
+def with_flapping_alternative(*more_addresses):
+    """Return a controller in which B has just returned to DNS after its third restart."""
+    sim = healthy_sim(make_balancer(WWW, A, B, *more_addresses))
     for _ in range(3):
-        sim.wait(10)
         bounce(sim, B)
+        sim.wait(12)
+    assert sim.dns(WWW) == (A, B)
+    return sim
+
+
+def test_crashing_server_is_damped_until_an_alternative_that_was_restarted_fails_again():
+    sim = with_flapping_alternative()
+    bounce(sim, A)
+    for _ in range(3):
+        bounce(sim, A)
+        assert sim.dns(WWW) == (B,)
+    bounce(sim, B)
+    bounce(sim, A)
+    assert sim.dns(WWW) == (A, B)
+
+
+def test_stable_ipv6_address_is_no_alternative_to_ipv4_addresses_that_fail_in_turn():
+    sim = with_flapping_alternative("2001:db8::1")
+    for address in (A, B, A):
+        bounce(sim, address)
+    assert sim.dns(WWW) == (A, B)
+
+
+@pytest.mark.parametrize(("stable_s", "expected"), [(270, (A, B)), (290, (B,))])
+def test_alternative_that_failed_later_is_stable_five_minutes_after_its_flap(stable_s, expected):
+    sim = with_flapping_alternative()
+    for address in (A, B):
+        bounce(sim, address)
+    sim.wait(15)
+    bounce(sim, A)
     sim.wait(stable_s)
     bounce(sim, A)
-    if should_restart:
-        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
-        sim.vote_all("up")
+    assert sim.dns(WWW) == expected
+
+
+@pytest.mark.parametrize(("stable_s", "expected"), [(270, (A, B)), (290, (B,)), (640, (B,))])
+def test_after_a_restart_an_alternative_is_stable_five_minutes_after_its_flap(stable_s, expected):
+    sim = with_flapping_alternative()
+    sim.wait(stable_s)
+    bounce(sim, A)
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.vote_all("up")
     bounce(sim, A)
     assert sim.dns(WWW) == expected
