@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP
+from dnslb.sources.prober.result import PASS_RESULT
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
@@ -33,6 +34,36 @@ def test_hung_application_fails_all_pages_with_few_requests() -> None:
     assert sim.reported(sim.pages) == {DOWN}
     assert sim.request_count(sim.pages) <= 45
     assert sim.ever_reported(sim.other_pages) == {UP}
+
+
+def test_page_that_is_presumed_down_gets_no_second_check() -> None:
+    sim = hung()
+    idle_pages = [page for page in presumed(sim) if sim.schedule.probes[page].state == "idle"]
+    sim.run(9)
+    assert max(sim.request_count([page]) for page in idle_pages) == 1
+
+
+@pytest.mark.parametrize(
+    ("response_times_s", "request_count"), [([2.4], 2), ([2.6], 1), ([2.6, 0.1], 2)]
+)
+def test_hung_page_gets_a_second_check_unless_the_latest_pass_of_its_server_was_slow(
+    response_times_s: list[float], request_count: int
+) -> None:
+    sim = started()
+    for response_s in response_times_s:
+        sim.faults = dict.fromkeys(sim.pages, (PASS_RESULT, response_s))
+        sim.run(6)
+    page = sim.pages_by_due_time()[30]
+    sim.faults[page] = None
+    sim.recheck([page])
+    assert sim.run(9).request_count([page]) == request_count
+
+
+def test_slow_application_that_hangs_fails_all_pages_one_timeout_later() -> None:
+    sim = started()
+    sim.faults = dict.fromkeys(sim.pages, (PASS_RESULT, 3.0))
+    sim.run(6).faults = dict.fromkeys(sim.pages, None)
+    assert sim.run(30).reported(sim.pages) == {DOWN}
 
 
 @pytest.mark.slow
