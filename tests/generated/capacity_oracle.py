@@ -10,6 +10,7 @@ Only undisturbed stretches count, because a new process begins to count again.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import combinations
 
 from tests.generated.ground_truth import LONG_AGO, Balancer
 from tests.generated.oracle import Oracle, Violation
@@ -47,9 +48,13 @@ class CapacityOracle:
                 continue
             stretch = stretches[fqdn] = self._stretches.get(fqdn) or _Stretch()
             self._count_failures(balancer, stretch)
-            if self._fails_in_turn(balancer, stretch):
-                undamped_from[fqdn] = expectations.undamped_from.get(fqdn, now)
-                stretch.due_at_by_severity.setdefault("critical", now + MESSAGE_S)
+            if self._do_all_keep_failing(balancer, stretch):
+                pairs = combinations(stretch.failure_times_by_server.values(), 2)
+                are_in_turn = [_fails_amid(a, b) and _fails_amid(b, a) for a, b in pairs]
+                if all(are_in_turn):
+                    undamped_from[fqdn] = expectations.undamped_from.get(fqdn, now)
+                if any(are_in_turn):
+                    stretch.due_at_by_severity.setdefault("critical", now + MESSAGE_S)
             if self._has_lost_most_servers(balancer):
                 stretch.due_at_by_severity.setdefault("warning", now + MESSAGE_S)
             else:
@@ -91,7 +96,7 @@ class CapacityOracle:
                 failed_at = self._truth.servers[server].changed_at
                 stretch.failure_times_by_server.setdefault(server, []).append(failed_at)
 
-    def _fails_in_turn(self, balancer: Balancer, stretch: _Stretch) -> bool:
+    def _do_all_keep_failing(self, balancer: Balancer, stretch: _Stretch) -> bool:
         since = self._truth.now() - FLAP_S
         times_by_server = stretch.failure_times_by_server
         return len(times_by_server) == len(balancer.entries_by_server) > 1 and all(
@@ -115,3 +120,9 @@ class CapacityOracle:
             if self._truth.now() > due_at and sent.isdisjoint({severity, "critical"}):
                 text = f"{fqdn} is short of working servers, and no {severity} message was sent"
                 raise Violation("silent", text)
+
+
+def _fails_amid(failure_times: list[float], other_failure_times: list[float]) -> bool:
+    """Return whether a server has failed between the latest failures of another."""
+    first_at, *_, last_at = other_failure_times[-FAILURES_IN_TURN:]
+    return any(first_at < at < last_at for at in failure_times)

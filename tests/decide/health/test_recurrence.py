@@ -127,6 +127,24 @@ def test_other_failures_in_turn_do_not_page(listed, failing, up_s):
     assert (pages(sim), unstable_addresses(sim)) == ([], [*failing])
 
 
+@pytest.mark.parametrize("has_ipv6", [False, True])
+def test_certificate_renewals_on_one_server_after_the_other_do_not_page(has_ipv6):
+    first, second = ((A, IPV6), (B, "2001:db8::2")) if has_ipv6 else ((A,), (B,))
+    sim = healthy_sim(make_balancer(WWW, *first, *second))
+    for server in (first, second):
+        fail(sim, *server, times=7, down_s=4, up_s=2)
+    assert (pages(sim), set(unstable_addresses(sim))) == ([], {*first, *second})
+
+
+def test_page_needs_each_server_to_fail_between_the_failures_of_the_other():
+    sim = healthy_sim()
+    for address in (*[A] * 5, *[B] * 6, A):
+        fail(sim, address, down_s=4, up_s=2)
+    assert pages(sim) == []
+    fail(sim, B, down_s=4, up_s=2)
+    assert "failing in turn" in pages(sim)[0]
+
+
 @pytest.mark.slow
 def test_drain_excuses_only_the_failures_of_the_drained_server():
     sim = healthy_sim(make_balancer(WWW, A, B, THIRD))
