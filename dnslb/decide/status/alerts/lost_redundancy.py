@@ -12,12 +12,14 @@ def has_lost_most_servers(view: LoadBalancerView, settings: Settings) -> bool:
     """Return whether over half of the undrained servers have failed, and no threshold is set.
 
     A server has failed if all of its addresses have. IPv6 addresses are ignored while none is
-    healthy, because the agents may have no IPv6; `family-down` reports their loss.
+    healthy, because the agents may have no IPv6; `family-down` reports their loss. A name with
+    `enough` or `role` is exempt, because its working replicas fail their checks.
     """
     if view.state != "degraded" or len(view.down_addresses) < 2:
         return False
-    lb = settings.by_name.get(view.name)
-    if lb is None or lb.policy.enough or settings.warn_below or settings.is_warn_below_set:
+    if view.name not in settings.by_name or view.may_have_replicas:
+        return False
+    if settings.warn_below or settings.is_warn_below_set:
         return False
     addresses = [address for address in view.addresses if address not in view.excluded]
     if "AAAA" not in map(rtype_of, view.healthy):

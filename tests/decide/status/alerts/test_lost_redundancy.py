@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 from dnslb.config.config import Config
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, healthy_sim, settings_of
 
@@ -55,6 +57,12 @@ def test_drained_server_is_neither_failed_nor_available(servers, severity):
 
 def test_enough_replaces_the_default():
     assert severity_after(healthy_sim(settings_of([A, B, C], enough=2)), A, B) == "info"
+
+
+def test_replicas_that_fail_a_role_check_raise_no_warning():
+    checks = [Monitor("tcp", host, 6379, service="redis", role="primary") for host in (A, B, C)]
+    lb = make_balancer(NAME, *(Endpoint(check, check.host) for check in checks))
+    assert severity_after(healthy_sim(settings(replace(lb, role="primary"))), A, B) == "info"
 
 
 @pytest.mark.parametrize(("warn_below", "severity"), [(None, "warning"), (0, "info"), (1, "info")])
