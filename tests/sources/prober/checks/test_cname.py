@@ -100,14 +100,20 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
 @pytest.mark.parametrize(
     ("results_by_ip", "expected_health"),
     [
-        ({IPV4: DOWN_RESULT, OTHER_IPV4: None, IPV6: PASS_RESULT}, True),
+        ({IPV4: None, OTHER_IPV4: PASS_RESULT, IPV6: DOWN_RESULT}, True),
+        ({IPV4: DOWN_RESULT, IPV6: PASS_RESULT}, False),
+        ({IPV4: DOWN_RESULT, OTHER_IPV4: UNCHECKED_RESULT, IPV6: PASS_RESULT}, None),
+        ({IPV4: UNCHECKED_RESULT, IPV6: PASS_RESULT}, True),
+        ({IPV4: UNCHECKED_RESULT, IPV6: DOWN_RESULT}, False),
+        ({IPV4: UNCHECKED_RESULT}, None),
+        ({IPV6: PASS_RESULT}, True),
         ({IPV4: DOWN_RESULT, OTHER_IPV4: DOWN_RESULT}, False),
         ({IPV4: DOWN_RESULT, IPV6: UNCHECKED_RESULT}, False),
         ({IPV4: DOWN_RESULT, OTHER_IPV4: UNCHECKED_RESULT}, None),
         ({IPV6: UNCHECKED_RESULT}, None),
     ],
 )
-async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, expected_health):
+async def test_target_is_judged_by_ipv4_if_possible(autojump_clock, results_by_ip, expected_health):
     async def check(monitor: Monitor) -> CheckResult:
         return results_by_ip[monitor.host] or await trio.sleep_forever()
 
@@ -115,6 +121,25 @@ async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, exp
     assert (
         await check_any_address(make_cname_monitor("a.example."), host, check)
     ).healthy is expected_health
+
+
+async def test_agent_uses_its_working_ipv6_address_only_while_it_has_no_ipv4_route(autojump_clock):
+    results_by_ip = {IPV4: UNCHECKED_RESULT, "2001:db8::2": None, IPV6: PASS_RESULT}
+    host = HostAddresses(tuple(results_by_ip))
+    monitor = make_cname_monitor("a.example.")
+    checked_hosts: list[str] = []
+
+    async def check(ip_monitor: Monitor) -> CheckResult:
+        checked_hosts.append(ip_monitor.host)
+        return results_by_ip[ip_monitor.host] or await trio.sleep_forever()
+
+    await check_any_address(monitor, host, check)
+    checked_hosts.clear()
+    assert (await check_any_address(monitor, host, check)).healthy
+    assert checked_hosts == [IPV4, IPV6]
+    results_by_ip[IPV4] = None
+    with pytest.raises(trio.TooSlowError), trio.fail_after(monitor.timeout_s):
+        await check_any_address(monitor, host, check)
 
 
 async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
