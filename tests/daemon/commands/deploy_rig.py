@@ -48,12 +48,14 @@ def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
     return make_balancer(f"{label}.example.org", *urls, **{"ttl": 5, **policy})
 
 
-def alias(label: str, *targets: str) -> LoadBalancer:
+def alias(label: str, *targets: str, **check: Any) -> LoadBalancer:
     """Return a CNAME load balancer, with its targets in the order of their priorities."""
     name = f"{label}.example.org"
     endpoints = (
         cname_endpoint(
-            name, Endpoint(Monitor("http", target, 80, f"/{label}"), target, priority), target
+            name,
+            Endpoint(Monitor("http", target, 80, f"/{label}", **check), target, priority),
+            target,
         )
         for priority, target in enumerate(targets)
     )
@@ -67,6 +69,8 @@ class DeployRig:
         self._clock = FakeClock()
         self.broken: set[tuple[str, str]] = set()
         """The label of each site that fails, with the address."""
+        self.hung: set[tuple[str, str]] = set()
+        """The same for those on which the leader's one-off checks time out."""
         self.queued: set[str] = set()
         """The names whose first checks are still queued at most agents, as after a restart."""
         self.check_duration_s = 0.01
@@ -168,6 +172,9 @@ class DeployRig:
 
     async def _run_check(self, monitor: Monitor, names: Collection[str]) -> tuple[bool | None, str]:
         await trio.sleep(self.check_duration_s)
+        if (monitor.path[1:], monitor.host) in self.hung:
+            await trio.sleep(monitor.timeout_s)
+            return False, "timeout"
         if self.next_results:
             return self.next_results.pop(0), ""
         return (monitor.path[1:], monitor.host) not in self.broken, ""

@@ -221,3 +221,24 @@ async def test_server_that_another_job_keeps_drained_needs_no_sample(
         server.fail(server.pages, NO_RESPONSE)
         reply = await server.clear(5.0, keep_others=True, reason="backup")
     assert reply.sentences == ("cleared",)
+
+
+@pytest.mark.parametrize("timeout_s", [30.0, 60.0])
+async def test_wait_outlasts_a_hanging_check_of_a_standalone_agent(
+    autojump_clock: MockClock, timeout_s: float
+) -> None:
+    async with drained_server(5) as server:
+        server.is_remote_agent = True
+        server.fail(server.pages, NO_RESPONSE)
+        await server.clear(timeout_s, wait=True)
+    assert server.up_count_at_clear == 0
+
+
+@pytest.mark.parametrize(("wait", "waited_s"), [(False, 5), (True, 15)])
+async def test_only_clear_with_wait_gives_standalone_agents_the_time_for_a_hang(
+    autojump_clock: MockClock, wait: bool, waited_s: float
+) -> None:
+    async with drained_server(5) as server:
+        server.is_remote_agent = True
+        assert (await server.clear(60.0, wait=wait)).ok
+    assert server.waited_s == pytest.approx(waited_s, abs=0.5)

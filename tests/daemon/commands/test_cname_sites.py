@@ -212,3 +212,35 @@ async def test_replica_behind_a_cname_does_not_stop_a_deploy(autojump_clock: Moc
         await rig.fail("app", WEB1)
         await rig.run("drain", "web1", wait=False)
         assert (await rig.run("clear", "web1")).ok
+
+
+@pytest.mark.parametrize("check_timeout_s", [5.0, 10.0, 30.0])
+async def test_release_that_hangs_only_a_cname_keeps_the_drain(
+    autojump_clock: MockClock, check_timeout_s: float
+) -> None:
+    async with leader(WWW, alias("app", WWW_TARGET, timeout_s=check_timeout_s)) as rig:
+        await rig.run("drain", "web1", wait=False)
+        rig.hung.add(("app", WEB1))
+        reply = await rig.run("clear", "web1", 60.0)
+        assert not reply.ok
+        assert BROKEN in reply.sentences[0]
+        assert rig.sim.dns(WWW.name, "A") == (WEB2,)
+
+
+@pytest.mark.parametrize("check_timeout_s", [5.0, 10.0, 30.0])
+async def test_cname_that_hangs_everywhere_does_not_stop_a_deploy(
+    autojump_clock: MockClock, check_timeout_s: float
+) -> None:
+    async with leader(WWW, alias("app", WWW_TARGET, timeout_s=check_timeout_s)) as rig:
+        await rig.run("drain", "web1", wait=False)
+        rig.hung = {("app", WEB1), ("app", WEB2)}
+        reply = await rig.run("clear", "web1", 60.0)
+        assert reply.ok
+        assert "app.example.org (CNAME)" in reply.sentences[-2]
+
+
+async def test_lost_request_does_not_fail_a_clear(autojump_clock: MockClock) -> None:
+    async with leader(WWW, APP) as rig:
+        await rig.run("drain", "web1", wait=False)
+        rig.next_results = [False]
+        assert (await rig.run("clear", "web1")).ok
