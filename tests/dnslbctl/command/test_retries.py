@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.errors import NoLeader
+from dnslb.errors import CommandRefused, InstanceStopping, NoLeader, WaitInterrupted
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslbctl.client import Broken, Client
 from dnslbctl.command import command_request
 from tests.dnslbctl.members import CliRunner, FakeMember, running_members
 from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
@@ -64,3 +65,73 @@ def test_wait_for_several_endpoints_repeats_their_ids(member: FakeMember, cli: C
     first_id, second_id, *wait_ids = (command.id for command, _ in member.fake_ops.commands)
     assert first_id != second_id
     assert wait_ids == [first_id, second_id]
+
+
+DRAIN = ("drain", "--reason", "deployment", "--wait")
+DONE = CommandReply(True, ("done",))
+OTHER_HOLDER = CommandRefused("nothing was changed: this command must run on the leader, b")
+NO_LEADER = NoLeader("a cannot find a leader, so nothing was changed; dnslbctl status shows why")
+
+
+def reply_in_turn(member: FakeMember, *outcomes: CommandReply | Exception) -> None:
+    """Give each attempt the next outcome, and repeat the last one."""
+    remaining = iter(outcomes)
+
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        outcome = next(remaining, outcomes[-1])
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    member.fake_ops.perform = perform  # type: ignore[method-assign]
+
+
+@pytest.mark.parametrize(
+    ("refusal", "reason"),
+    [
+        (OTHER_HOLDER, "this command must run on the leader, b"),
+        (InstanceStopping("a is stopping; nothing was changed"), "a is stopping"),
+        (CommandRefused("a has no Lease, so nothing was changed; wait"), "a has no Lease; wait"),
+    ],
+)
+def test_refused_retry_of_an_interrupted_wait_reports_the_saved_drain(
+    member: FakeMember, cli: CliRunner, refusal: Exception, reason: str
+) -> None:
+    reply_in_turn(member, WaitInterrupted("the override was saved"), NO_LEADER, refusal)
+    exit_code, _, error = cli.ctl("--address", member.address, *DRAIN, IP_A)
+    assert exit_code == 1
+    assert error == f"dnslbctl: the override was saved. The retry failed: {reason}\n"
+
+
+def test_refused_retry_after_a_lost_response_leaves_the_outcome_open(
+    member: FakeMember, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    exchange = Client._exchange
+
+    def lose_response(client: Client, method: str, *args: object) -> object:
+        reply = exchange(client, method, *args)
+        if method == "POST":
+            raise Broken(client.path, "closed the connection")
+        return reply
+
+    monkeypatch.setattr(Client, "_exchange", lose_response)
+    reply_in_turn(member, DONE, OTHER_HOLDER)
+    exit_code, _, error = cli.ctl("--address", member.address, *DRAIN, IP_A)
+    assert exit_code == 1
+    assert "may or may not have been executed. The retry failed: this command must run" in error
+
+
+def test_refused_wait_for_several_endpoints_reports_their_drains(
+    member: FakeMember, cli: CliRunner
+) -> None:
+    reply_in_turn(member, DONE, DONE, OTHER_HOLDER)
+    _, _, error = cli.ctl("--address", member.address, *DRAIN, IP_A, IP_B)
+    assert f"drain was applied to {IP_A}, {IP_B}" in error
+    assert "nothing was changed" not in error
+
+
+def test_command_that_no_leader_received_has_changed_nothing(
+    member: FakeMember, cli: CliRunner
+) -> None:
+    reply_in_turn(member, NO_LEADER, OTHER_HOLDER)
+    assert cli.ctl("--address", member.address, *DRAIN, IP_A)[2] == f"dnslbctl: {OTHER_HOLDER}\n"
