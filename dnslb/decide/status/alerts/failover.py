@@ -96,7 +96,9 @@ class FailoverAlertBuilder:
         return StatusAlert.new("warning", Kind.POSSIBLY_DOWN, name, text, next_step)
 
     def _lacks_alternative(self, finding: BlockedFailover) -> bool:
-        """Return whether all published addresses are down, and no other is known to be healthy."""
+        """Return whether no address that could replace the failed ones is known to be healthy."""
+        if finding.unknown_alternatives:
+            return True
         return finding.stage == "all-published" and not self.context.balancers[finding.name].healthy
 
     def _alert(self, finding: BlockedFailover, held_changes: Sequence[HeldChange]) -> StatusAlert:
@@ -221,6 +223,8 @@ class FailoverAlertBuilder:
             endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
             reasons = (e.reason for e in endpoints if e.endpoint.address in failover.addresses)
             return next(reasons, view.sentence)
+        if alternatives := failover.unknown_alternatives:
+            return _describe_unknown_alternative(view, alternatives) or view.sentence
         is_listed = not failed_addrs.isdisjoint((*balancer.lb.addresses, *view.desired))
         if is_listed and not failover.is_health_known:
             return _describe_lost_majority(view, failed_addrs)
@@ -250,7 +254,7 @@ def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[
 
 
 def _describe_problem(failover: BlockedFailover, server_by_address: Mapping[str, str]) -> str:
-    name, stage, addresses, is_confirmed, _, is_health_known = failover
+    name, stage, addresses, is_confirmed, _, is_health_known, _ = failover
     labels = server_labels(addresses, server_by_address)
     addrs = join_limited(labels, 3)
     verb = is_or_are(labels)
