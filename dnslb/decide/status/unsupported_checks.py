@@ -1,4 +1,4 @@
-"""Names the agents that cannot run a check, where that leaves the check without a majority."""
+"""Names the agents that lack or cannot run a check, where that leaves it without a majority."""
 
 from __future__ import annotations
 
@@ -13,15 +13,21 @@ _AGENTS_SHOWN_MAX = 3
 
 
 def describe_unable_agents(votes: VoteTally, index: int, check_text: str = "this check") -> str:
-    """Say which agents cannot run a monitor's check; "" if the others can form a majority."""
+    """Say which agents lack or cannot run a check; "" if the others can form a majority."""
     if votes.states[index] != UNKNOWN:
         return ""
+    if votes.awaits_rollout(index):
+        name_list = _join_agents(votes.details.lacking_agents(index))
+        return f"the configuration of {name_list} does not have {check_text}"
     names = votes.details.unable_agents(index)
     if not names or 2 * len(names) < votes.agent_count:
         return ""
     noun = "agent" if len(names) == 1 else "agents"
-    name_list = join_limited(sorted(names), _AGENTS_SHOWN_MAX, keep_dots=True)
-    return f"{noun} {name_list} (Go healthagent) cannot run {check_text}"
+    return f"{noun} {_join_agents(names)} (Go healthagent) cannot run {check_text}"
+
+
+def _join_agents(names: Sequence[str]) -> str:
+    return join_limited(sorted(names), _AGENTS_SHOWN_MAX, keep_dots=True)
 
 
 def describe_unsupported_checks(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -> str:

@@ -8,6 +8,7 @@ as they were cast, before any wait for the anchors.
     evidence            what one scan knows about one name, from `dns_view` and `cast_health`
     timers              how long each condition of a name has lasted, and when that is too long
     withdrawal_timers   the same for each failed address, with one `withdrawal_deadline` each
+    rollout             whether unknown health only means that other members lack the checks
     rules               which `BlockedFailover` follows from the timers
     leadership          whether a leader has lasted, and how long the waits for leaders took
     failure_recorder    stores the timers as `timer_rows`, so that a restart continues them

@@ -97,7 +97,7 @@ def startup_gate_alerts(
     fresh_agents = [agent for agent in agents if agent.fresh]
     if len(fresh_agents) < settings.quorum:
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
-    laggards = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
+    laggards = [a.name for a in fresh_agents if a.report and not a.report.has_finished_round]
     names = join_limited(laggards, 3) if laggards else "the agents"
     hint = (
         f"the first round of health checks has not finished; check the log and CPU load of {names}"

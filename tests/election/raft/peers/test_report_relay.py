@@ -122,8 +122,18 @@ async def test_votes_are_matched_by_monitor_id_if_the_monitor_lists_differ(
         make_report("a"), MonitorList((MONITOR_3, MONITOR_2, MONITOR_1), (0, 1, 2))
     )
     assert received_report.votes == bytes((UNKNOWN, DOWN, UP))
-    assert reason_texts(received_report.reasons) == {1: "refused"}
+    assert reason_texts(received_report.reasons) == {
+        0: "its configuration does not have this check",
+        1: "refused",
+    }
     assert not received_report.complete, "it says nothing about one of ours"
+    assert received_report.has_finished_round
+
+
+async def test_incomplete_report_that_lacks_a_check_is_no_full_round(autojump_clock: Clock) -> None:
+    report = make_report("a", complete=False)
+    (received_report,) = await relay_report(report, MonitorList((MONITOR_3, MONITOR_1), (0, 1)))
+    assert (received_report.reasons, received_report.has_finished_round) == ({}, False)
 
 
 @pytest.mark.parametrize("is_disconnected", [False, True])

@@ -1,0 +1,32 @@
+"""Finds this member's health checks in the list of a peer, whose configuration may differ."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.model.balancers.auto_checks import ids_at_other_page_intervals
+from dnslb.model.balancers.monitor_list import MonitorList
+
+
+def find_peer_positions(monitors: MonitorList, peer_ids: Sequence[str]) -> tuple[int | None, ...]:
+    """Return the position of each of our checks in a peer's list, or None if the peer lacks it.
+
+    A page check also matches the same check at another page interval, because that interval depends
+    on how many names each member has. Adding one name would otherwise cost all names their votes.
+    """
+    position_by_id = {id_: position for position, id_ in enumerate(peer_ids)}
+    # If the peer does not know a check's full id, try its id without the service. Older releases
+    # use one monitor for both a service check and a plain TCP check of the same port.
+    positions = [
+        position_by_id.get(id_, position_by_id.get(monitor.id))
+        for id_, monitor in zip(monitors.ids, monitors.monitors, strict=True)
+    ]
+    # Other ids are costly to compute, so they are tried only while the peer has checks left over.
+    unmatched_ids = set(peer_ids).difference(monitors.ids)
+    for index, monitor in enumerate(monitors.monitors):
+        if positions[index] is None and unmatched_ids:
+            other_ids = ids_at_other_page_intervals(monitor)
+            if peer_id := next((id_ for id_ in other_ids if id_ in unmatched_ids), None):
+                positions[index] = position_by_id[peer_id]
+                unmatched_ids.remove(peer_id)
+    return tuple(positions)
