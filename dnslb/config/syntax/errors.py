@@ -191,8 +191,8 @@ def format_key_path(path: Iterable[str | int]) -> str:
         if isinstance(part, int):
             text += f"[{part}]"
         else:
-            is_bare = _BARE_KEY_RE.fullmatch(part) is not None
-            key_text = part if is_bare else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
+            key = part[:_VALUE_SHOWN_LENGTH_MAX]
+            key_text = key if _BARE_KEY_RE.fullmatch(part) else json.dumps(key)
             text += f".{key_text}" if text else key_text
     return text
 

@@ -14,8 +14,10 @@ from dnslb.errors import Problem
 from dnslb.model.typo_hints import lookalike_hint
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
+KEY_PARTS_MAX = 256
+"""The most parts of a dotted key. `tomllib` needs time and memory that are quadratic in them."""
 _ERROR_POSITION_RE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
-_WORD_START_RE = re.compile(r"[^\s=,\[{]*+\Z")
+_WORD_START_RE = re.compile(r"(?<![^\s=,\[{])[^\s=,\[{]*+\Z")
 _WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
@@ -34,6 +36,9 @@ def read_document(path: str) -> TomlDocument | Problem:
 
 def parse_document(name: str, text: str) -> TomlDocument | Problem:
     """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
+    if line_number := _line_of_overlong_key(text):
+        message = f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
+        return Problem(f"{name}:{line_number}", message)
     try:
         return TomlDocument(name, text, tomllib.loads(text))
     except RecursionError:
@@ -55,6 +60,21 @@ def parse_document(name: str, text: str) -> TomlDocument | Problem:
             reason = "the key or table on this line is already defined"
             column_text = ""
         return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
+
+
+def _line_of_overlong_key(text: str) -> int:
+    """Return the line of the first key with more than `KEY_PARTS_MAX` parts, or 0."""
+    if all(line.count(".") < KEY_PARTS_MAX for line in text.split("\n")):
+        return 0
+    dot_count = 0
+    for kind, token, line_number in _tokenize(text):
+        if kind == "end":
+            break
+        if kind in ("mark", "newline"):
+            dot_count = dot_count + 1 if token == "." else 0
+        if dot_count == KEY_PARTS_MAX:
+            return line_number
+    return 0
 
 
 def _syntax_hint(line: str, col: int, reason: str) -> str:
@@ -129,17 +149,17 @@ class FromFile:
         return FromFile(self.document, (*self.path, *path))
 
 
-# The pattern never backtracks: it uses possessive quantifiers (*+) and atomic groups (?>...).
-# Possessive groups are avoided because they are broken in Python 3.11.2 (Debian 12).
+# The pattern repeats no group, because each repetition would take some 200 bytes. An unterminated
+# string matches too, so that invalid TOML is also scanned in linear time.
 _TOKEN_RE = re.compile(
     r"""
       (?P<blank>[ \t\r]++|\#[^\n]*+)
     | (?P<newline>\n)
     | (?P<string>
-          \"{3}(?>(?:\\.|[^\\"]|"{1,2}(?!"))*)"{3,5}
-        | '{3}(?>(?:[^']|'{1,2}(?!'))*)'{3,5}
-        | "(?>(?:\\.|[^\\"\n])*)"
-        | '[^'\n]*+'
+          "{3}.*?(?:"{3,5}|\Z)
+        | '{3}.*?(?:'{3,5}|\Z)
+        | "[^"\n]*+"?
+        | '[^'\n]*+'?
       )
     | (?P<mark>[\[\]{},=.])
     | (?P<bare>[^\s\[\]{},=."'\#]++|.)
@@ -267,9 +287,11 @@ class _KeyLocator:
 def _tokenize(text: str) -> Iterator[tuple[str, str, int]]:
     """Yield the kind, text and line of each token, and then the end token indefinitely."""
     line_number = 1
-    for match in _TOKEN_RE.finditer(text):
+    # Hide the escapes that affect where a string ends, without moving any other character.
+    masked_text = text.replace("\\\\", "__").replace('\\"', "__")
+    for match in _TOKEN_RE.finditer(masked_text):
         kind = match.lastgroup or ""
-        token = match[0]
+        token = text[match.start() : match.end()]
         if kind != "blank":
             yield kind, token, line_number
         line_number += token.count("\n")
