@@ -17,8 +17,17 @@ from typing import NamedTuple
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.errors import KeyPath, Origin, ProblemCollector
 from dnslb.config.syntax.toml import FromFile, TomlDocument
-from dnslb.config.tables.endpoint_entries import EntryAddress, as_table, parse_without_options
+from dnslb.config.tables.endpoint_advice import standby_entry
+from dnslb.config.tables.endpoint_entries import (
+    URL_LENGTH_MAX,
+    EntryAddress,
+    as_table,
+    parse_without_options,
+    reject_standby_keyword,
+    reject_unknown_keys,
+)
 from dnslb.config.tables.endpoint_limit import enforce_endpoint_limit
+from dnslb.config.tables.reference_typos import reject_mistyped_endpoint, reject_mistyped_reference
 from dnslb.config.tables.server_groups import ServerEntry, ServerGroups
 from dnslb.config.tables.server_references import (
     FAMILIES,
@@ -95,9 +104,12 @@ class ServerExpander:
         if not (self.groups.names or any(references)):
             return values, origin
         items: list[_Item] = []
-        earlier_checks: set[str] = set()
+        earlier_by_check: dict[str, _Item] = {}
         for position, (value, reference) in enumerate(zip(values, references, strict=True)):
             with self.problems.recording_errors(origin, position):
+                if not is_cname:
+                    reject_standby_keyword(value)
+                    reject_mistyped_endpoint(value, self.groups.names)
                 if reference is None:
                     self._reject_misplaced_name(value)
                     self._reject_malformed_reference(value)
@@ -109,9 +121,9 @@ class ServerExpander:
                     )
                 else:
                     new_items = self._expand(reference, origin, position)
-                    _reject_repetition(reference, new_items, earlier_checks)
+                    _reject_repetition(reference, new_items, earlier_by_check)
                 items += new_items
-                earlier_checks.update(map(_check_key, new_items))
+                earlier_by_check.update((_check_key(item), item) for item in new_items)
         return [item.value for item in items], _ExpandedOrigin(origin, items)
 
     def expand_fallback(self, fallback: object, provider: str, origin: Origin) -> object:
@@ -125,6 +137,7 @@ class ServerExpander:
                 expanded.append(item)
                 continue
             with self.problems.recording_errors(origin, "fallback"):
+                reject_mistyped_reference(reference.text, self.groups.names, needs_braces=True)
                 expanded += self._fallback_addresses(reference, provider, origin)
         return expanded
 
@@ -214,7 +227,7 @@ class ServerExpander:
     def _reject_malformed_reference(self, value: object) -> None:
         """Raise `InvalidValue` with the correct form if an endpoint is almost a reference."""
         text = value.get("monitor") if isinstance(value, dict) else value
-        if not isinstance(text, str):
+        if not isinstance(text, str) or len(text) > URL_LENGTH_MAX:
             return
         if _BRACE_IN_HOST_RE.fullmatch(text):
             raise InvalidValue(
@@ -269,7 +282,8 @@ def _validate(reference: Reference, entries: Sequence[ServerEntry]) -> None:
     if "address" in reference.keys:
         # A drain of the server would not cover that address.
         raise InvalidValue(f"{reference.name} supplies the address; set it in [servers] instead")
-    if reference.url:
+    reject_unknown_keys({**reference.keys, "address": reference.text})
+    if 0 < len(reference.url) <= URL_LENGTH_MAX:
         normalize_url(reference.url)  # Its advice on a missing port then has the name.
     for entry in entries:
         if not entry.addresses:
@@ -306,8 +320,31 @@ def _check_key(item: _Item) -> str:
     return repr((table.get("monitor"), table.get("address")))
 
 
-def _reject_repetition(reference: Reference, items: list[_Item], earlier_checks: set[str]) -> None:
+def _reject_repetition(
+    reference: Reference, items: list[_Item], earlier_by_check: dict[str, _Item]
+) -> None:
     """Raise `InvalidValue` if the load balancer already has one of a reference's endpoints."""
-    if repeated := [item for item in items if _check_key(item) in earlier_checks]:
+    if repeated := [item for item in items if _check_key(item) in earlier_by_check]:
         name = reference.text if len(repeated) == len(items) else repeated[0].server
-        raise InvalidValue(f"{name} is listed twice: here, and earlier in this list")
+        hint = ""
+        if _priority(repeated[0]) != _priority(earlier_by_check[_check_key(repeated[0])]):
+            hint = _standby_hint(
+                reference, repeated[0].server, [*earlier_by_check.values(), *items]
+            )
+        raise InvalidValue(f"{name} is listed twice: here, and earlier in this list{hint}")
+
+
+def _priority(item: _Item) -> object:
+    return as_table(item.value).get("priority", 0)
+
+
+def _standby_hint(reference: Reference, server: str, items: list[_Item]) -> str:
+    """Return how to give ``server`` another priority than its group; "" if it is the only one."""
+    others = {item.server: _priority(item) for item in items if item.server not in ("", server)}
+    if not others:
+        return ""
+    hint = "; for a standby, list the group's servers one by one instead of the group"
+    if reference.url or any(others.values()):
+        return hint
+    primaries = join_limited([f'"{name}"' for name in others])
+    return f"{hint}, as in [{primaries}, {standby_entry(server)}]"

@@ -88,7 +88,7 @@ web2 = [{ address = { inside = "10.0.0.2", outside = "2001:db8::2" } }]
     ("value", "message"),
     [
         ('["web", "nat.ipv6"]', "nat has no IPv6 address"),
-        ('["web.v4"]', "expected web, web.ipv4 or web.ipv6"),
+        ('["web.v4"]', 'write "web.ipv4"'),
         ('["web", "web1"]', "web1 is listed twice"),
         ('["web", { address = "web2", priority = 1 }]', "web2 is listed twice"),
         ('["ssh://{web1}", "ssh://{web}"]', "web1 is listed twice"),
@@ -97,7 +97,7 @@ web2 = [{ address = { inside = "10.0.0.2", outside = "2001:db8::2" } }]
         ('["web1:8080"]', "http://{web1}:8080"),
         ('["{web.ipv4}/ready"]', "http://{web.ipv4}/ready"),
         ('["smtp://{web1}.ipv4:25"]', "the whole host must be one name in braces"),
-        ('["smtp://{web1,web2}"]', "the whole host must be one name in braces"),
+        ('["smtp://{web1,web2}"]', "one endpoint for each: {web1}, {web2}"),
         ('[{ monitor = "smtp://[{web1.ipv6}]:25" }]', "the whole host must be one name in braces"),
         ('["tcp://{web}"]', "write tcp://{web}:PORT"),
         ('["tcp://{web}:99999"]', "port"),

@@ -1,0 +1,87 @@
+"""Shows how to write, as an endpoint, what other products set with a key or a keyword.
+
+The advice repeats only names, addresses, ports and plain paths, because a URL may hold a secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from dnslb.model.balancers.endpoint_input_parsing import TCP_PORT_BY_SCHEME
+from dnslb.model.checks.monitor import HTTP_PORTS
+from dnslb.model.names import is_ip_address
+
+_EXAMPLE_ADDRESS = "192.0.2.1"
+_REFERENCE_RE = re.compile(r"[a-z][a-z0-9-]{0,62}(\.ipv[46])?")
+_PATH_RE = re.compile(r"/[\w./-]{0,80}")
+_PORT_RE = re.compile(r"[0-9]{1,5}")
+_PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
+_SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
+_SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
+
+
+def first_host(*values: object) -> str | None:
+    """Return the first server, group or IP address among these endpoints or lists of them."""
+    for value in values:
+        for entry in value if isinstance(value, list) else [value]:
+            text = entry.get("address") if isinstance(entry, dict) else entry
+            if isinstance(text, str) and (_REFERENCE_RE.fullmatch(text) or is_ip_address(text)):
+                return text
+    return None
+
+
+def standby_entry(host: str) -> str:
+    """Return the endpoint that makes a server, group or address a standby."""
+    return f'{{ address = "{host}", priority = 1 }}'
+
+
+def standby_advice(host: str | None) -> str:
+    """Return how to make ``host`` a standby, or an example address if it is None."""
+    entry = standby_entry(host or _EXAMPLE_ADDRESS)
+    return f"a standby is an endpoint with a higher priority number, such as {entry}"
+
+
+def check_url_advice(host: str | None, check: object, table: Mapping[str, object]) -> str:
+    """Return how to check ``host`` with the scheme or path ``check``, at the port in ``table``."""
+    port = _matching_text(_PORT_RE, table.get("port"))
+    check_path = _matching_text(_PATH_RE, check)
+    if host and check_path and not port:
+        return f'to check that page, set path = "{check_path}" in the load balancer\'s table'
+    scheme = check.lower() if isinstance(check, str) else ""
+    if scheme not in _SCHEMES:
+        usual_schemes = (name for name, number in _PORT_BY_SCHEME.items() if str(number) == port)
+        scheme = next(usual_schemes, "http")
+    url = f"{scheme}://{_url_host(host or _EXAMPLE_ADDRESS)}"
+    if port or scheme in _SCHEMES_WITHOUT_DEFAULT_PORT:
+        url += f":{port or 'PORT'}"
+    advice = "to choose the protocol or port of a check, write each endpoint as a URL, such as"
+    if scheme not in HTTP_PORTS:
+        return f'{advice} "{url}"'
+    path = check_path or _matching_text(_PATH_RE, table.get("path")) or "/"
+    return f'{advice} "{url}{path}", and set host-header to the website\'s name'
+
+
+def record_type_advice(host: str | None, rtype: str) -> str:
+    """Return how to publish only the A or only the AAAA records of ``host``."""
+    family = "IPv4" if rtype == "A" else "IPv6"
+    advice = (
+        "remove this key, because each address determines its record type. "
+        f"To publish only {rtype} records, list only {family} addresses"
+    )
+    if host is None or is_ip_address(host):
+        return advice
+    return f'{advice}, as in "{host.partition(".")[0]}.{family.lower()}"'
+
+
+def _url_host(host: str) -> str:
+    if not is_ip_address(host):
+        return f"{{{host}}}"
+    return f"[{host}]" if ":" in host else host
+
+
+def _matching_text(pattern: re.Pattern[str], value: object) -> str:
+    """Return a string or a 16-bit number as text if it matches ``pattern``, and otherwise ""."""
+    if isinstance(value, int) and value.bit_length() <= 16:
+        value = str(value)
+    return value if isinstance(value, str) and pattern.fullmatch(value) else ""
