@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
@@ -39,7 +39,7 @@ ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "dispute
 _PROBLEM_DESCRIPTIONS: dict[ProblemKind, str] = {
     "failed": "still returns the failed {}",
     "all-down": "returns only failed addresses",
-    "all-unknown": "has only unknown addresses, or only unknown IPv4 addresses",
+    "all-unknown": "has only unknown and failed addresses, or only such IPv4 addresses",
     "unchecked": "is not checked by the leader",
     "disputed": "returns {}, which is unknown and has a down vote",
     "hidden": "has long returned the failed {} during a disturbance",
@@ -245,7 +245,7 @@ class AlertOracle:
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
             if not any(map(truth.is_in_outdated_name, copy.balancer.entries_by_server)):
-                yield from self._unknown_health_problems(copy)
+                yield from self._unknown_health_problems(copy, bounds)
 
     def _awaits_reload(self, copy: ProviderCopy) -> bool:
         """Return whether reloads fail, or the last one has failed and is not retried yet.
@@ -333,7 +333,7 @@ class AlertOracle:
                 yield OverdueProblem(copy, "hidden", address), certain_at, FAILOVER_DEADLINE_S
 
     def _unknown_health_problems(
-        self, copy: ProviderCopy
+        self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         truth, expectations, balancer = self._truth, self._oracle.expectations, copy.balancer
         check, published_values = copy.name.check, self._oracle.served_values(copy)[0]
@@ -360,12 +360,11 @@ class AlertOracle:
         is_ipv4_unknown = all(e.value in unknown_entries_by_value for e in ipv4_entries) and any(
             e.is_listed and not e.is_cordoned and e.value in published_values for e in ipv4_entries
         )
+        limit_s = max(UNKNOWN_HEALTH_TIMEOUT_S, 3 * interval_s)
         if is_ipv4_unknown or len(unknown_entries_by_value) == len(balancer.entries_by_server):
-            yield (
-                OverdueProblem(copy, "all-unknown"),
-                certain_at,
-                max(UNKNOWN_HEALTH_TIMEOUT_S, 3 * interval_s),
-            )
+            yield OverdueProblem(copy, "all-unknown"), certain_at, limit_s
+        elif (failed_at := self._others_failed_at(copy, bounds, unknown_entries_by_value)) < NEVER:
+            yield OverdueProblem(copy, "all-unknown"), max(certain_at, failed_at), limit_s
         for address, entry in unknown_entries_by_value.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
             is_serving = is_checked and address in published_values and not entry.is_cordoned
@@ -375,6 +374,23 @@ class AlertOracle:
                     certain_at,
                     UNKNOWN_HEALTH_TIMEOUT_S,
                 )
+
+    def _others_failed_at(
+        self, copy: ProviderCopy, bounds: PublicationBounds, unknown_values: Container[str]
+    ) -> float:
+        """Return since when a published address of unknown health has only failed ones beside it.
+
+        That time is after `down-after`. IPv4 is also judged by itself.
+        """
+        published_values = self._oracle.served_values(copy)[0]
+        entries = copy.balancer.listed_entries
+        times = [NEVER]
+        for group in (entries, [entry for entry in entries if entry.is_ipv4]):
+            serving = (e.value for e in group if e.value in published_values and not e.is_cordoned)
+            others = [entry.value for entry in group if entry.value not in unknown_values]
+            if others and any(value in unknown_values for value in serving):
+                times.append(max(bounds.down_from.get(value, NEVER) for value in others))
+        return min(times)
 
     # ------------------------------------------------------------------------------------ judging
 

@@ -1056,6 +1056,9 @@ REGRESSION_SCENARIOS = {
     "a lost IPv4 route pages nobody": Scenario(
         1, www_names(1, 2), (START_STEP, Step("fail", 1, how="unroutable", wait=100)), ipv6=(2,)
     ),
+    "a failed address beside an unknown one pages nobody": Scenario(
+        1, www_names(1, 2), (START_STEP, Step("fail", 1, how="unroutable", wait=20), fail(2, 100))
+    ),
     "a dual-stack primary stays active without IPv4": Scenario(
         1,
         www_names(1, 2, standby=(3, 4)),

@@ -46,6 +46,9 @@ MUTATIONS = {
     "a lost IPv4 route pages nobody": Mutation(
         "dnslb.decide.watchdog.timers._unknown_family", lambda *_: (), "silent"
     ),
+    "a failed address beside an unknown one pages nobody": Mutation(
+        "dnslb.decide.watchdog.timers.UnknownTimer.advance", lambda *_: None, "silent"
+    ),
     "a dual-stack primary stays active without IPv4": Mutation(
         "dnslb.decide.selection.inputs.skipped_priorities", lambda _: set(), "stuck"
     ),
