@@ -45,11 +45,18 @@ def test_non_reloadable_changes_are_listed_as_needing_restart(
         "provider has changed from nothing to 'file': this takes effect after a restart",
         "listen has changed from '127.0.0.1' to '::1': this takes effect after a restart",
         "port has changed from 1 to 2: this takes effect after a restart",
-        "verify-servers has changed from nothing to off:53: this takes effect after a restart",
+        "verify-servers has changed from nothing to off: this takes effect after a restart",
         "verify-timeout has changed from 60.0 to 120.0: this takes effect after a restart",
         "dry-run has changed from on to off: this takes effect after a restart",
         f"file-dir has changed from nothing to '{tmp_path}': this takes effect after a restart",
     )
+
+
+def test_restart_notice_shows_a_port_for_a_server_but_not_a_keyword(loader: ConfigLoader) -> None:
+    old_config = loader.load('verify-servers = "192.0.2.1"')
+    new_config = loader.load('verify-servers = "authoritative"')
+    (notice,) = differences_needing_restart(old_config, new_config).values()
+    assert "from 192.0.2.1:53 to authoritative: this" in notice
 
 
 def test_restart_notices_do_not_show_secret_values(loader: ConfigLoader) -> None:
