@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from dataclasses import dataclass, field
 
 import httpx
@@ -11,9 +12,14 @@ import trio
 from dnslb.net.http.client import ClientResponse, HttpFailure
 from tests.doubles.hosted.api import ZONE, Call, Reply
 from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
-from tests.doubles.hosted.cloudflare_server import RateLimitedCloudflare
+from tests.doubles.hosted.cloudflare_server import (
+    CALLS_MAX,
+    RATE_LIMIT_WINDOW_S,
+    RateLimitedCloudflare,
+)
 
 CALL_S = 0.2
+REFILL_PER_S = CALLS_MAX / RATE_LIMIT_WINDOW_S
 
 
 @dataclass
@@ -67,3 +73,34 @@ class CloudflareAccount(RateLimitedCloudflare):
         await trio.sleep(CALL_S / 2)
         headers = {name.lower(): value for name, value in reply.headers.items()}
         return ClientResponse(reply.status, headers, json.dumps(reply.body).encode())
+
+
+@dataclass
+class RefillingAccount(CloudflareAccount):
+    """An account whose limit is a bucket that regains four calls a second, not a sliding window.
+
+    Real headers suggest this, but Cloudflare documents neither.
+    """
+
+    _refill_count: int = 0
+
+    def use_calls(self, count: int) -> None:
+        self._refill()
+        super().use_calls(count)
+
+    def reply_to(self, call: Call) -> Reply:
+        self._refill()
+        return super().reply_to(call)
+
+    def _refill(self) -> None:
+        refill_count = int(self.clock() * REFILL_PER_S)
+        for _ in range(min(refill_count - self._refill_count, len(self.call_times))):
+            self.call_times.popleft()
+        self._refill_count = refill_count
+
+    def _limit_headers(self, now: float) -> dict[str, str]:
+        if now < self.blocked_until:
+            return super()._limit_headers(now)
+        used_calls = len(self.call_times)
+        full_in_s = math.ceil(used_calls / REFILL_PER_S)
+        return {"Ratelimit": f'"default";r={CALLS_MAX - used_calls};t={full_in_s}'}
