@@ -161,7 +161,7 @@ class MotoRoute53(FakeHostedApi):
 
     def handle(self, call: Call) -> Reply:
         self._check_signature(call)
-        self._check_rate_limit()
+        self._check_rate_limit(call)
         path_segments = call.path.strip("/").split("/")[1:]
         action = (
             _IAM_ACTIONS.get((call.method, len(path_segments)))
@@ -246,8 +246,8 @@ class MotoRoute53(FakeHostedApi):
             message = f"The signature does not match; the canonical request is {canonical_request}"
             raise CallRejected(error(403, "SignatureDoesNotMatch", message))
 
-    def _check_rate_limit(self) -> None:
-        if self.call_bucket is not None and not self.call_bucket.admit(time.monotonic()):
+    def _check_rate_limit(self, call: Call) -> None:
+        if self.call_bucket is not None and not self.call_bucket.admit(time.monotonic(), call.body):
             raise CallRejected(error(400, "Throttling", "Rate exceeded"))
 
     def _check_batch(self, zone: Any, changes: Sequence[_Change]) -> None:

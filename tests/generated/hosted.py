@@ -139,7 +139,7 @@ class Route53Service(HostedService):
         return zone.name if zone else "-"
 
     def handle(self, call: Call) -> Reply:
-        if not self._call_bucket.admit(self.truth.now()):
+        if not self._call_bucket.admit(self.truth.now(), call.body):
             return route53.error(400, "Throttling", "Rate exceeded")
         match call.method, call.path.strip("/").split("/")[2:]:
             case "GET", []:
