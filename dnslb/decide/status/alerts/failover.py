@@ -34,6 +34,7 @@ from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import RATE_LIMIT_BLOCK_TEXT, describe_write_block
 from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
 from dnslb.decide.watchdog.rules import BlockedFailover
+from dnslb.decide.watchdog.withdrawal_deadline import WITHDRAWAL_DELAY_S_MAX
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -184,6 +185,15 @@ class FailoverAlertBuilder:
             return "the new leader is waiting for the previous leader's last write to end"
         if zone is not None and zone.are_updates_rate_limited:
             return f"the update is {RATE_LIMIT_BLOCK_TEXT}"
+        stage = self._describe_update_stage(failover, zone)
+        # Between two waits for the rate limit, an update passes through the other stages.
+        recent_mono = self.context.now.mono - WITHDRAWAL_DELAY_S_MAX
+        if zone is not None and zone.rate_limited_until_mono > recent_mono:
+            return f"the zone has been {RATE_LIMIT_BLOCK_TEXT}; {stage}"
+        return stage
+
+    def _describe_update_stage(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
+        """Describe how far the leader has got with the failover's update."""
         if zone is None or not zone.reads.is_current:
             return "dnslb has not been able to read the zone yet"
         if zone.writes.plans_in_flight:
