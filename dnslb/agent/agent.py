@@ -188,6 +188,7 @@ class UpstreamSession:
         if last_post is not None and last_post.votes != new_post.votes:
             vote_pairs = zip(new_post.votes, last_post.votes, strict=True)
             changes = {i for i, (vote, posted_vote) in enumerate(vote_pairs) if vote != posted_vote}
+        redirects = report.https_redirects if report else frozenset()
         body = encode_statuses(
             fetched_list,
             new_post.votes,
@@ -196,6 +197,7 @@ class UpstreamSession:
             is_complete=new_post.is_complete,
             expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
             origins_by_index=_reindex(report.origins, indices) if report else {},
+            https_redirects={i for i, index in enumerate(indices) if index in redirects},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):

@@ -171,8 +171,9 @@ def encode_auto_checks(
     """Encode auto-detected checks as if they were discovered endpoints, which older releases
     preserve.
 
-    For each name, the first `Target` describes the check, and its priority field holds the HTTP
-    status code. The remaining targets are the addresses that have passed the check.
+    For each name, the first `Target` describes the check: its priority field holds the HTTP status
+    code, and its address field the redirecting address. The remaining targets are the addresses
+    that have passed the check.
     """
     return {
         _AUTO_CHECK_PREFIX + name: None if check is None else _to_targets(check)
@@ -183,7 +184,14 @@ def encode_auto_checks(
 @clearable_cache(256)  # Each commit encodes all checks, and the names of a server have equal ones.
 def _to_targets(stored_check: StoredAutoCheck) -> tuple[Target, ...]:
     check = stored_check.check
-    header = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
+    header = Target(
+        "",
+        check.port,
+        check.protocol,
+        name=check.leads_to,
+        address=stored_check.redirecting_address,
+        priority=check.status,
+    )
     return (header, *map(Target, stored_check.passed_addresses))
 
 
@@ -203,7 +211,7 @@ def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredA
 @clearable_cache(256)
 def _to_auto_check(header: Target, *passed_targets: Target) -> StoredAutoCheck:
     check = AutoCheck(header.protocol or "https", header.port, header.priority, header.name)
-    return StoredAutoCheck(check, tuple(target.host for target in passed_targets))
+    return StoredAutoCheck(check, tuple(target.host for target in passed_targets), header.address)
 
 
 def is_auto_check_source(source: str) -> bool:

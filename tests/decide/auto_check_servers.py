@@ -16,6 +16,7 @@ WWW = "www.example.org"
 REFUSED_MESSAGE = "connection refused"
 CLOSED_MESSAGE = "closed since the last page"
 REOPENED_MESSAGE = "reopened since the last page"
+REDIRECT_MESSAGE = "redirects to https"
 ResponsesByHost = Mapping[str, tuple[str, str]]
 
 
@@ -32,6 +33,8 @@ def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     A number is a status code.
     """
     response = responses[monitor.protocol == "http" or monitor.port == 80]
+    if response == REDIRECT_MESSAGE:
+        return ""
     if response == CLOSED_MESSAGE:
         return REFUSED_MESSAGE if monitor.protocol == "tcp" else ""
     if response == REOPENED_MESSAGE:
@@ -45,7 +48,9 @@ def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     return "" if is_expected else f"status code is `{response}`"
 
 
-def report_responses(sim: ControllerSim, responses_by_host: ResponsesByHost, *agents: str) -> None:
+def report_responses(
+    sim: ControllerSim, responses_by_host: ResponsesByHost, *agents: str, via: str = ""
+) -> None:
     """Build a report from ``responses_by_host``, the https and http responses by address."""
     monitors = sim.status.monitors
     messages_by_index = {
@@ -54,6 +59,11 @@ def report_responses(sim: ControllerSim, responses_by_host: ResponsesByHost, *ag
     }
     votes = bytes(DOWN if text else UP for text in messages_by_index.values())
     reasons_by_index = {i: text for i, text in messages_by_index.items() if text}
+    https_redirects = frozenset(
+        i
+        for i, monitor in enumerate(monitors.monitors)
+        if monitor.protocol == "http" and responses_by_host[monitor.host][1] == REDIRECT_MESSAGE
+    )
     for agent in agents or sim.settings.agents:
         now = sim.now
         sim.feed(
@@ -65,6 +75,8 @@ def report_responses(sim: ControllerSim, responses_by_host: ResponsesByHost, *ag
                     now.mono,
                     now.wall,
                     reasons=decode_reasons(reasons_by_index),
+                    via=via,
+                    https_redirects=https_redirects,
                 )
             )
         )

@@ -507,6 +507,7 @@ class EventEncoder:
             via=report.via,
             expiring=dict(report.cert_expiries),
             cut_off=report.is_cut_off,
+            https_redirects=_changed_redirects(prev, report),
             followed=event.is_followed,
         )
 
@@ -630,6 +631,9 @@ class EventDecoder:
         if line.messages:
             delta = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
             reasons = {i: r for i, r in {**reasons, **delta}.items() if r is not None}
+        https_redirects = frozenset(line.https_redirects or ())
+        if line.https_redirects is None and last_report is not None:
+            https_redirects = last_report.https_redirects
         arrived_mono, arrived_wall = line.arrived
         report = Report(
             agent=line.agent,
@@ -645,6 +649,7 @@ class EventDecoder:
             via=line.via,
             cert_expiries=line.expiring,
             is_cut_off=line.cut_off,
+            https_redirects=https_redirects,
         )
         self._last_report_by_agent[line.agent] = line.monitors, report
         return report
@@ -664,6 +669,14 @@ class EventDecoder:
             operator = command_record.apply(operator)
         facts = line.facts.apply(self.state.facts) if line.facts else self.state.facts
         self.state = replace(state, operator=operator, checkpoint=checkpoint, facts=facts)
+
+
+def _changed_redirects(prev: Report | None, report: Report) -> tuple[int, ...] | None:
+    """Return the report's redirects, or None if the agent's previous report has the same."""
+    prev_redirects = frozenset() if prev is None else prev.https_redirects
+    return (
+        None if prev_redirects == report.https_redirects else tuple(sorted(report.https_redirects))
+    )
 
 
 def _changed_vote_indexes(old_report: Report, new_report: Report) -> Iterator[int]:

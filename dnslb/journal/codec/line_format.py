@@ -100,6 +100,8 @@ class ReportLine(InputLine, tag="report"):
     cut_off: bool = False
     followed: bool = False
     """Whether the report could share the next event's pass."""
+    https_redirects: tuple[int, ...] | None = None
+    """The indexes of the checks that are redirected to https; None if they are unchanged."""
 
 
 class SettingsLine(InputLine, tag="settings"):

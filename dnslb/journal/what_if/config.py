@@ -126,9 +126,12 @@ class VoteMapper:
         if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
-        pairs = ((i, j) for i, j in enumerate(self._report_indexes) if j is not None)
+        pairs = [(i, j) for i, j in enumerate(self._report_indexes) if j is not None]
         reasons = {i: report.reasons[j] for i, j in pairs if j in report.reasons}
-        return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
+        redirects = frozenset(i for i, j in pairs if j in report.https_redirects)
+        return replace(
+            report, monitors=self.monitors, votes=votes, reasons=reasons, https_redirects=redirects
+        )
 
 
 def simulate_what_if(

@@ -83,6 +83,7 @@ _JSON_KEYS = {
     "did_change": "DidChange",
     "expires": "Expires",
     "origin": "Origin",
+    "redirects_to_https": "RedirectsToHttps",
 }
 _ORIGINS: Mapping[str, OriginNote] = {note: note for note in get_args(OriginNote)}
 
@@ -109,6 +110,7 @@ class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_JSON_KEYS, omit_
     expires: int = 0
     origin: str = ""
     """An `OriginNote`. Values of later releases are ignored."""
+    redirects_to_https: bool = False
 
 
 class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -212,6 +214,8 @@ class MatchedVotes:
     """What responds to each HTTP check (such as the application or a cache), by monitor index; see
     `Report.origins`.
     """
+    https_redirects: frozenset[int] = frozenset()
+    """See `Report.https_redirects`."""
 
 
 class WireMonitors:
@@ -276,7 +280,17 @@ class WireMonitors:
                 for status in rich_statuses
                 if status.origin in _ORIGINS and (i := self._index_by_id.get(status.id)) is not None
             }
-            return replace(matched_votes, cert_expiries=cert_expiries, origins_by_index=origins)
+            https_redirects = frozenset(
+                self._index_by_id[status.id]
+                for status in rich_statuses
+                if status.redirects_to_https and status.id in self._index_by_id
+            )
+            return replace(
+                matched_votes,
+                cert_expiries=cert_expiries,
+                origins_by_index=origins,
+                https_redirects=https_redirects,
+            )
         statuses = _decode_or_raise(_decode_statuses, body, "status")
         matched_votes = self._match_legacy(statuses, trust_position=trust_position)
         if not self._omission_reasons:
@@ -637,6 +651,7 @@ def encode_statuses(
     is_complete: bool = False,
     expiries_by_index: Mapping[int, float] = MappingProxyType({}),
     origins_by_index: Mapping[int, OriginNote] = MappingProxyType({}),
+    https_redirects: Container[int] = (),
     has_reasons: bool = False,
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
@@ -663,6 +678,7 @@ def encode_statuses(
                 message_length_max,
                 expiries_by_index,
                 origins_by_index,
+                https_redirects,
                 unknown_messages,
             )
             for slot, i in enumerate(monitor_list.monitor_indexes)
@@ -687,6 +703,7 @@ def _to_status(
     message_length_max: int,
     expiries_by_index: Mapping[int, float],
     origins_by_index: Mapping[int, OriginNote],
+    https_redirects: Container[int],
     unknown_messages_by_index: Mapping[int, str],
 ) -> LegacyStatus | RichStatus:
     """Build the status that an agent reports for one entry of the monitor list.
@@ -715,7 +732,15 @@ def _to_status(
         cert_expiry = 0 if i is None else int(expiries_by_index.get(i, 0))
         origin = "" if i is None else origins_by_index.get(i, "")
         return RichStatus(
-            monitor_list.ids[slot], ip, port, is_healthy, message, did_change, cert_expiry, origin
+            monitor_list.ids[slot],
+            ip,
+            port,
+            is_healthy,
+            message,
+            did_change,
+            cert_expiry,
+            origin,
+            redirects_to_https=is_healthy and i in https_redirects,
         )
     return LegacyStatus(ip, port, is_healthy, message, did_change)
 

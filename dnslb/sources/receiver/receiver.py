@@ -250,6 +250,7 @@ class AgentPostHandler:
             via="receiver",
             cert_expiries=match.cert_expiries,
             origins=match.origins_by_index,
+            https_redirects=match.https_redirects,
         )
 
 

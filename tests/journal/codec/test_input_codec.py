@@ -186,7 +186,7 @@ def test_examples_cover_every_event_type() -> None:
             Report,
             (
                 "agent monitors votes arrived_mono arrived_wall reasons complete age_s sent_wall "
-                "stored via cert_expiries is_cut_off origins"
+                "stored via cert_expiries is_cut_off origins https_redirects"
             ),
         ),
         (
@@ -249,7 +249,15 @@ def test_reports_are_read_back_while_agents_switch_between_monitor_lists() -> No
     rng = random.Random(1)
     for _ in range(200):
         votes = bytes([rng.choice((UP, DOWN))])
-        report = Report(rng.choice("ab"), rng.choice(lists), votes, NOW.mono, NOW.wall)
+        redirects = frozenset(rng.choice(([], [0])))
+        report = Report(
+            rng.choice("ab"),
+            rng.choice(lists),
+            votes,
+            NOW.mono,
+            NOW.wall,
+            https_redirects=redirects,
+        )
         event = events_and_actions.ReportArrived(report)
         lines = writer.encode_event(event, NOW)
         assert [reader.decode(from_bytes(to_bytes(line))) for line in lines][-1] == event
