@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.decide.watchdog import timer_rows
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings

@@ -504,18 +504,23 @@ def _allow_kept_ipv4(balancer: Balancer, bounds: PublicationBounds) -> None:
 def _allow_kept_ipv6(
     balancer: Balancer, bounds: PublicationBounds, awaited_until: dict[int, float]
 ) -> None:
-    """Let the last IPv6 addresses stay for a while after they fail, or the name moves."""
-    wait_s = max(0, LAST_IPV6_WAIT_S - balancer.name.down_after)
+    """Let the last IPv6 addresses stay until IPv4 has worked without IPv6 for long enough."""
+    ipv4_times = (at for value, at in bounds.required_from.items() if record_type(value) == "A")
+    ipv4_works_from = min(ipv4_times, default=NEVER)
     for entry in (entry for entry in balancer.listed_entries if not entry.is_ipv4):
         forbidden_from = bounds.forbidden_from[entry.value]
         if (down_from := bounds.down_from.get(entry.value, NEVER)) < NEVER:
-            wait_ends_at = balancer.blind_spots.all.after_total(down_from, wait_s)
+            ipv6_lost_from = down_from - balancer.name.down_after
+            passing_until = LONG_AGO
         elif targets := dual_stack_targets(balancer, entry):
-            # Like `up-after`, this wait begins again in a new process.
-            wait_ends_at = balancer.blind_spots.end_of_up_after(forbidden_from, LAST_IPV6_WAIT_S)
-            wait_ends_at = max(wait_ends_at, *(awaited_until[priority] for priority in targets))
+            ipv6_lost_from = forbidden_from
+            passing_until = max(awaited_until[priority] for priority in targets)
         else:
             continue
+        # A new process may begin this wait again, but not the guarantee's deadline.
+        only_ipv4_from = max(ipv6_lost_from, ipv4_works_from)
+        proven_at = balancer.blind_spots.end_of_up_after(only_ipv4_from, LAST_IPV6_WAIT_S)
+        wait_ends_at = max(proven_at, passing_until)
         kept_until = min(wait_ends_at, may_wait_until(balancer, entry, bounds.required_from))
         bounds.forbidden_from[entry.value] = max(forbidden_from, kept_until)
 

@@ -45,6 +45,26 @@ def must_keep_aaaa_record(
         and truth.now() < truth.servers[entry.server].changed_at + LAST_IPV6_WAIT_S
         for entry in entries
         if not entry.is_ipv4 and entry.value in old_values and entry.priority in priorities
-        if max(entry.override_changed_at, entry.cordon_changed_at, entry.listing_changed_at)
-        == LONG_AGO
+        if _is_untouched(entry)
+        if not truth.servers[entry.server].error_percent  # One that keeps failing need not wait.
     )
+
+
+def is_ipv4_failing_too(
+    balancer: Balancer, old_values: set[str], down_from: Mapping[str, float], since: float
+) -> bool:
+    """Return whether all IPv4 checks fail, so that nothing can justify deleting the AAAA record."""
+    name = balancer.name
+    entries = balancer.entries_by_server.values()
+    if name.when_all_down in ("none", "fallback") or old_values - {e.value for e in entries}:
+        return False
+    if any(entry.priority or not _is_untouched(entry) for entry in entries):
+        return False
+    return all(
+        down_from.get(e.value, NEVER) - name.down_after < since for e in entries if e.is_ipv4
+    )
+
+
+def _is_untouched(entry: ServerEntry) -> bool:
+    changes = entry.override_changed_at, entry.cordon_changed_at, entry.listing_changed_at
+    return max(changes) == LONG_AGO

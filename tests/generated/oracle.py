@@ -22,7 +22,12 @@ from tests.generated.blind_spots import Periods
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.ipv4_rules import may_delete_a_record
-from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, may_wait_until, must_keep_aaaa_record
+from tests.generated.ipv6_rules import (
+    LAST_IPV6_WAIT_S,
+    is_ipv4_failing_too,
+    may_wait_until,
+    must_keep_aaaa_record,
+)
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
 from tests.generated.write_times import (
@@ -303,6 +308,8 @@ class Oracle:
             return False
         since = truth.now() - STALE_WRITE_S - self.extra_tolerance_s
         serving_values = {value for value, at in bounds.required_from.items() if at < since}
+        if is_ipv4_failing_too(copy.balancer, old_values, bounds.down_from, since):
+            return True
         return must_keep_aaaa_record(truth, copy.balancer, old_values, serving_values)
 
     def _may_lose_ipv4(
@@ -591,7 +598,7 @@ class Oracle:
             if not entry.is_ipv4 and entry.value in published_values
             if bounds.down_from.get(entry.value, NEVER) < NEVER
         )
-        return max(0, LAST_IPV6_WAIT_S - copy.name.down_after) if may_wait else 0
+        return LAST_IPV6_WAIT_S if may_wait else 0
 
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds

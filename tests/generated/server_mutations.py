@@ -41,7 +41,7 @@ MUTATIONS = {
         "dnslb.decide.health.damping.FlapDamper.is_flapping", lambda *_: False, "missing"
     ),
     "a short outage deletes the AAAA record": Mutation(
-        "dnslb.decide.selection.history.LAST_IPV6_WAIT_S", 0.0, "deleted its AAAA record"
+        "dnslb.decide.selection.ipv6_loss.LAST_IPV6_WAIT_S", 0.0, "deleted its AAAA record"
     ),
     "a lost IPv4 route pages nobody": Mutation(
         "dnslb.decide.watchdog.timers._unknown_family", lambda *_: (), "silent"

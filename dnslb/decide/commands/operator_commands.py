@@ -26,12 +26,14 @@ from dnslb.decide.commands.context import (
 from dnslb.decide.commands.override_commands import clear_overrides, set_overrides
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.health.claimed_names import claimed_names
+from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.balancers.discovered_names import DECLARED, describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
@@ -269,11 +271,20 @@ def _remaining_ipv6_notes(
         hold.id
         for hold in context.held_changes_by_id.values()
         if hold.kind == "return" and hold.lb in names and hold.change.key.rtype == "AAAA"
+        # Without another IPv6 address in service, it returns together with its machine's IPv4.
+        if _serves_ipv6(context.balancers.get(hold.lb))
     ]
     if not ids:
         return ()
     command = f"approve {' '.join(ids)}" if len(ids) <= SUGGESTED_ARGUMENTS_MAX else "changes"
     return (f"the failback of IPv6 needs its own approval; run dnslbctl {command}",)
+
+
+def _serves_ipv6(balancer: Balancer | None) -> bool:
+    if balancer is None:
+        return False
+    serving = (balancer.healthy | balancer.unknown).intersection(balancer.choice.addresses)
+    return "AAAA" in map(rtype_of, serving)
 
 
 def _describe_held_changes(

@@ -55,6 +55,8 @@ class FailureClock:
     """Since when time counts towards `down-after`, moved forward by stalls; None while paused."""
     counting_wall: float = 0.0
     interruptions: frozenset[Interruption] = frozenset()
+    origin: StoredFailure | None = None
+    """The stored row from which this process took over the failure."""
 
     @property
     def is_continued(self) -> bool:
@@ -82,6 +84,14 @@ class FailureClock:
     def due_wall(self, down_after_s: float) -> float:
         """Return `due_mono` for display."""
         return self.counting_wall + down_after_s - self.counted_s
+
+    def stored_due_mono(self, down_after_s: float) -> float:
+        """Return from when the withdrawal was due according to ``origin``; else infinity."""
+        if (row := self.origin) is None:
+            return math.inf
+        if row.late_s is not None:
+            return self.since_mono + row.age_s - row.late_s
+        return self.since_mono + down_after_s if row.down_s < down_after_s else math.inf
 
     def resume(self, now: Now) -> None:
         if self.counting_mono is None:
@@ -291,6 +301,7 @@ def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
         now.wall - age_s,
         counted_s=stored.down_s,
         interruptions=frozenset({"restart"}),
+        origin=stored,
     )
 
 

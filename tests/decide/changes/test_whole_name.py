@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, settings

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.views.status import Status
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings

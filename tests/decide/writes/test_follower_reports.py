@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.control.served_records import served_dns_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import (
     Capabilities,

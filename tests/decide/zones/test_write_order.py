@@ -14,7 +14,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     WriteEnded,
 )
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.decide.zones.quarantine import OVERDUE_S, RefusalQuarantine
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now

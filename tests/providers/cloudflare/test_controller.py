@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
-from dnslb.decide.selection.history import LAST_IPV6_WAIT_S
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import ProviderConflict
 from dnslb.model.dns.records import Failure, WriteOutcome
