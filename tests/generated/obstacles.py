@@ -13,7 +13,7 @@ from enum import Enum
 
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy, ServerEntry
-from tests.generated.scenario import Provider
+from tests.generated.scenario import FALLBACK_ADDRESS, Provider
 
 RETRY_S_MAX, REFUSAL_RETRY_S_MAX, FIRST_RETRY_S_MAX = 65, 310, 15
 ALERT_RESOLVE_S = 40
@@ -244,7 +244,7 @@ class ObstacleTracker:
                 exemptions.holdable_values |= values - exempt_values
             released_values = self._abandoned_values(copy, bounds)
             if exemptions.holdable_values:
-                released_values |= self._only_failed_server(copy, bounds, values_by_copy[copy])
+                released_values |= self._failed_shared_servers(copy, bounds, values_by_copy[copy])
             exemptions.holdable_values -= released_values
             exemptions.held_values -= released_values
             if exemptions.holdable_values:
@@ -285,31 +285,39 @@ class ObstacleTracker:
             < cutoff
         }
 
-    def _only_failed_server(
+    def _failed_shared_servers(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> set[str]:
-        """Return a name's only failed address, if it is shared and has a healthy alternative.
+        """Return the failed, shared addresses that the default limits must not hold.
 
-        The default limits must not hold it, even with a page.
+        These are a name's only failed address, if it has a healthy alternative, and all addresses
+        of a name that needs its fallback while one of them returns HTTP 5xx.
         """
         truth = self._ground_truth
         now = truth.now()
         entries = copy.balancer.listed_entries
         # A removed address may have given the name a limit of its own.
-        has_removals = not published_values <= {entry.value for entry in entries}
+        has_removals = not published_values <= {FALLBACK_ADDRESS, *(e.value for e in entries)}
         if has_removals or truth.source_faults or truth.outdated_member:
             return set()
         failed = [e for e in entries if not truth.majority_result(copy.name.check, e.server)]
+        if bounds.required_from.get(FALLBACK_ADDRESS, NEVER) <= now and self._gets_5xx(copy):
+            return {entry.value for entry in failed if self._is_shared(entry.value)}
         if len(failed) != 1 or bounds.certain_from > now:
             return set()
         value = failed[0].value
         has_alternative = any(
-            entry.is_ipv4 == failed[0].is_ipv4
+            (entry.is_ipv4 or not failed[0].is_ipv4)
             and bounds.required_from.get(entry.value, NEVER) <= now
             for entry in entries
         )
         is_down = bounds.down_from.get(value, NEVER) <= now
         return {value} if is_down and has_alternative and self._is_shared(value) else set()
+
+    def _gets_5xx(self, copy: ProviderCopy) -> bool:
+        servers = (self._ground_truth.servers[e.server] for e in copy.balancer.listed_entries)
+        has_error = any(s.state == "error" and not s.states_seen_by_agents for s in servers)
+        return has_error and copy.name.check in ("http", "https")
 
     def _is_shared(self, value: str) -> bool:
         """Return whether dnslb certainly knows several names that list an address."""

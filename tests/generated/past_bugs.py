@@ -1053,6 +1053,19 @@ REGRESSION_SCENARIOS = {
         ),
         ipv6=(2,),
     ),
+    "down-after lets a shared outage delete the AAAA record": Scenario(
+        1,
+        www_names(1, 2, down_after=20),
+        (Step("start", wait=30), fail(2, 4), fail(1, 40), Step("recover", 1, wait=40)),
+        ipv6=(2,),
+        members=3,
+    ),
+    "the guard keeps failed servers beside the fallback": Scenario(
+        1,
+        tuple(Name(f"n{i}", (1, 2), check="http", when_all_down="fallback") for i in range(6)),
+        (START_STEP, fail(1, 0), Step("fail", 2, how="error", wait=30)),
+        guard=True,
+    ),
     "a lost IPv4 route pages nobody": Scenario(
         1, www_names(1, 2), (START_STEP, Step("fail", 1, how="unroutable", wait=100)), ipv6=(2,)
     ),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import critical_kinds, endpoints_of, healthy_sim, published
@@ -45,7 +46,7 @@ def test_failed_servers_leave_all_names(priorities, failed, remaining):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("priorities", "failed"),
-    [([[A, B, C, D]], [A, B, C]), ([[A, B, C], [D]], [A, B, C]), ([[A, A6, B6]], [A6, B6])],
+    [([[A, B, C, D]], [A, B, C]), ([[A, B, C], [D]], [A, B, C])],
 )
 def test_limit_applies_if_too_few_addresses_of_the_family_remain(priorities, failed):
     sim = two_names(*priorities)
@@ -110,3 +111,55 @@ def test_recovery_of_another_server_ends_a_hold_unless_it_is_rejected(should_res
     sim.wait(5)
     assert published(sim) == ((A, C, D) if is_rejected else (A, D))
     assert bool(sim.held_ids()) == is_rejected
+
+
+@pytest.mark.parametrize(
+    ("addresses", "failed", "remaining"),
+    [
+        ([A, A6, B], [A, A6], (B,)),
+        ([A, A6, B6], [A6, B6], (A,)),
+        ([A, A6, B, C, D], [A, B, C, A6], (C, D, A6)),
+    ],
+)
+def test_aaaa_record_is_deleted_only_if_half_of_the_a_record_remains(addresses, failed, remaining):
+    sim = two_names(addresses)
+    fail(sim, *failed)
+    sim.wait(15)
+    assert sim.dns("n1.example.org") + sim.dns("n1.example.org", "AAAA") == remaining
+
+
+def on_fallback(**limits: float) -> ControllerSim:
+    """Return names that have selected their fallback, and whose servers refuse connections."""
+    sim = two_names([A, B, C], when_all_down="fallback", fallback=(E,), **limits)
+    fail(sim, A, B, C)
+    return sim
+
+
+def respond_with(sim: ControllerSim, address: str, status: int) -> None:
+    index = [monitor.host for monitor in sim.status.monitors.monitors].index(address)
+    sim.vote("a3", {}, reasons={index: Reason("status", status=status)})
+    sim.wait(1)
+
+
+def test_server_error_moves_all_names_to_their_fallback():
+    sim = on_fallback()
+    assert sim.held_ids()
+    respond_with(sim, A, 500)
+    assert (published(sim), sim.held_ids()) == ((E,), [])
+
+
+@pytest.mark.parametrize(
+    ("status", "limits"),
+    [(403, {}), (429, {}), (500, {"total": 0.49}), (500, {"max_withdraw": 0.3})],
+)
+def test_fallback_lifts_no_hold_without_5xx_or_with_a_stricter_limit(status, limits):
+    sim = on_fallback(**limits)
+    respond_with(sim, A, status)
+    assert sim.held_ids()
+
+
+def test_error_of_a_drained_server_lifts_no_hold():
+    sim = on_fallback()
+    assert sim.command("drain", A, insist=True).ok
+    respond_with(sim, A, 503)
+    assert sim.held_ids()
