@@ -21,6 +21,7 @@ HOST_DEPENDENT_WARNINGS = (
     "no provider is configured",
     "grpc_health_probe",
     "/usr/bin/",
+    "/usr/lib/nagios/",
     "is world-readable",
 )
 """Warnings about what the page does not show, or what is not installed here."""

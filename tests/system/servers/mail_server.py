@@ -113,7 +113,7 @@ class MailServer:
 
 
 @contextmanager
-def running_mail_server(authority: Authority) -> Iterator[MailServer]:
+def running_mail_server(authority: Authority, extra_settings: str = "") -> Iterator[MailServer]:
     postfix = require_program("postfix")
     dovecot = require_program("dovecot")
     if os.geteuid() != 0:
@@ -124,7 +124,7 @@ def running_mail_server(authority: Authority) -> Iterator[MailServer]:
         home.chmod(0o755)
         server = MailServer(home)
         tls = authority.issue("127.0.0.1", name="mail")
-        (home / "main.cf").write_text(_MAIN_CF.format(home=home, tls=tls))
+        (home / "main.cf").write_text(_MAIN_CF.format(home=home, tls=tls) + extra_settings)
         (home / "master.cf").write_text(_MASTER_CF.format(port=server.port))
         (home / "dovecot.conf").write_text(_DOVECOT_CONF.format(home=home))
         encoded_password = UNUSUAL_PASSWORD.encode().hex()
