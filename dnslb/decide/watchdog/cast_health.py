@@ -112,7 +112,13 @@ def disputed_addresses(
 ) -> list[str]:
     """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""
     pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
-    addrs = {e.address for e, i in pairs if votes.downs[i] and votes.states[i] == UNKNOWN}
+    addrs = {
+        endpoint.address
+        for endpoint, index in pairs
+        if votes.downs[index] and votes.states[index] == UNKNOWN
+        # A healthy server may fail one of its detection checks, and detection needs a majority.
+        if not (endpoint.address in lb.auto_checks.never_passed and votes.awaits_rollout(index))
+    }
     return [address for address in unknown_addrs if address in addrs]
 
 

@@ -109,13 +109,14 @@ def test_new_endpoint_is_no_excuse_for_the_unknown_health_of_another():
 
 
 @pytest.mark.parametrize("has_records", [False, True])
-def test_failing_detection_checks_of_a_new_name_do_not_page(has_records: bool):
+def test_failing_detection_checks_of_a_new_name_are_no_failure(has_records: bool):
     sim = RolloutSim(settings(auto_checked_balancer(PRIMARY_V4, name=NAME)))
     sim.new_hosts = [PRIMARY_V4]
     if has_records:
         sim.publish(NAME, PRIMARY_V4)
     sim.start().vote_all("down")
     sim.wait(120)
+    assert "possibly-down" not in sim.alert_kinds()
     assert critical_kinds(sim) == set()
 
 
