@@ -22,7 +22,7 @@ from dnslb.net.http.client import (
     ResponseTimeout,
     ResponseTooLarge,
 )
-from dnslb.net.tls import is_from_untrusted_ca
+from dnslb.net.tls import describe_untrusted_ca
 from dnslb.sources.receiver.codec import (
     MONITORS_MEDIA_TYPE,
     REASONS_HEADER,
@@ -165,8 +165,8 @@ class UpstreamClient:
         except HttpFailure as failure:
             self._timeout_count += isinstance(failure, ResponseTimeout)
             reason = str(failure)
-            if is_from_untrusted_ca(failure):
-                reason = "the server's certificate was not issued by the CA in --ca"
+            if fault := describe_untrusted_ca(failure, "was not issued by the CA in --ca"):
+                reason = f"the server's certificate {fault}"
             raise UpstreamError(f"{self.name}: {reason}") from failure
         self._timeout_count = 0
         self._raise_for_status(response)

@@ -265,7 +265,10 @@ async def test_rejected_tls_client_receives_the_reason(
     for files, server_error, client_error in (
         (
             TlsFiles(ca=trusted_files.ca, cert=foreign_files.cert, key=foreign_files.key),
-            "the client's certificate comes from an unknown CA",
+            (
+                "the client's certificate comes from an unknown CA, or lacks an intermediate "
+                "certificate"
+            ),
             "the peer rejected our certificate, because it does not trust our CA",
         ),
         (

@@ -28,6 +28,8 @@ from dnslbctl.tls import Credentials
 from tests.net.certificates import PAST_DATE, CertificateAuthority, encrypt_key
 from tests.net.handshake import HOST, run_handshake
 
+NO_ISSUER = "comes from an unknown CA, or lacks an intermediate certificate"
+
 
 @pytest.fixture
 def authority(tmp_path: Path) -> CertificateAuthority:
@@ -86,7 +88,7 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
     expired_files = authority.issue_certificate("old", "old.example.org", not_after=PAST_DATE)
     for client_files, message in (
         (TlsFiles(ca=server_tls_files.ca), "the peer presented no certificate"),
-        (foreign_files, "the peer's certificate comes from an unknown CA"),
+        (foreign_files, f"the peer's certificate {NO_ISSUER}"),
         (expired_files, "the peer's certificate has expired"),
     ):
         peer, server_error, client_error = await run_handshake(
@@ -114,6 +116,16 @@ async def test_invalid_server_certificate_is_rejected_with_reason(
     ):
         _peer, _server_error, client_error = await run_handshake(server_context(files), context)
         assert client_error == f"the peer's certificate {reason}"
+
+
+async def test_missing_intermediate_is_named_as_a_possible_cause(
+    authority: CertificateAuthority,
+) -> None:
+    intermediate_ca = CertificateAuthority(authority.ca.create_child_ca(), authority.directory)
+    server_ctx = server_context(intermediate_ca.issue_certificate("server", HOST))
+    client_ctx = client_context(authority.issue_certificate("agent1", "agent1.example.org"))
+    _peer, _server_error, client_error = await run_handshake(server_ctx, client_ctx)
+    assert client_error == f"the peer's certificate {NO_ISSUER}"
 
 
 async def test_certificate_for_another_ip_address_is_rejected(

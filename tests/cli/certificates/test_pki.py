@@ -168,7 +168,7 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     for client_files, reason in (
         (
             replace(issue_certificate_at(foreign_dir, "a", now), ca=own_dir / "ca.crt"),
-            "comes from an unknown CA",
+            "comes from an unknown CA, or lacks an intermediate certificate",
         ),
         (issue_certificate_at(own_dir, "b", now - 5 * DAY_S), "has expired"),
         (issue_certificate_at(own_dir, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),

@@ -199,7 +199,10 @@ async def test_client_without_valid_certificate_is_disconnected(
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
             RejectionReason.HANDSHAKE_FAILED,
-            "the client's certificate comes from an unknown CA",
+            (
+                "the client's certificate comes from an unknown CA, or lacks an intermediate "
+                "certificate"
+            ),
         ),
     ]
     assert len(httpd.requests) == 1

@@ -184,7 +184,13 @@ def expired_certificate(harness: ReceiverHarness) -> TlsFiles:
     ("make_tls_files", "message"),
     [
         (no_certificate, "the peer presented no certificate"),
-        (foreign_certificate, "the client's certificate comes from an unknown CA"),
+        (
+            foreign_certificate,
+            (
+                "the client's certificate comes from an unknown CA, or lacks an intermediate "
+                "certificate"
+            ),
+        ),
         (expired_certificate, "the client's certificate has expired"),
     ],
 )

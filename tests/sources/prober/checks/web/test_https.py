@@ -91,7 +91,8 @@ async def test_the_host_header_is_the_server_name_sent(trust_store: TrustStore) 
         (
             UNTRUSTED_CA.issue_cert("127.0.0.1"),
             None,
-            CERT_REJECTED_PREFIX + "it comes from an unknown CA",
+            CERT_REJECTED_PREFIX
+            + "it comes from an unknown CA, or lacks an intermediate certificate",
         ),
         (
             TRUSTED_CA.issue_cert(

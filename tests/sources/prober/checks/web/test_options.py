@@ -129,7 +129,10 @@ async def test_private_ca_and_custom_server_name_are_used_for_verification() -> 
             (HttpOptions(ca=ca_pem), "the certificate is for another host name"),
             (
                 HttpOptions(server_name="inside.example.org"),
-                "the certificate was rejected: it comes from an unknown CA",
+                (
+                    "the certificate was rejected: it comes from an unknown CA, or lacks an "
+                    "intermediate certificate"
+                ),
             ),
         ):
             monitor = Monitor("https", "127.0.0.1", port, host_header="www", http=options)
