@@ -50,7 +50,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "probe": (
         (
             "The instance that you are connected to runs the check exactly as configured, without "
-            "affecting any vote. The command exits with 1 unless every check passes."
+            "affecting any vote. It runs at most 20 checks, failing ones first, and the command "
+            "exits with 1 unless all of those pass."
         ),
         "probe 192.0.2.7 --lb www.example.org",
     ),
