@@ -12,6 +12,8 @@ from dnslb.control.command_preview import build_preview
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.notified_incidents import Incident
+from tests.decide.auto_check_servers import auto_checked_balancer, report_responses
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.dnslbctl.shared_servers import MACHINES, named_servers
 from tests.doubles.forecasts import forecast_from_status
 
@@ -36,7 +38,7 @@ def payload_of(sim, kind):
     ("name_count", "failed", "start"),
     [
         (6, WEB2, f"1 of 3 servers is failing: {LABEL}. "),
-        (6, [V6], f"1 of 3 servers is failing: web2 ({V6}). "),
+        (6, [V6], f"web2 ({V6}) is failing. "),
         (1, WEB2, f"{LABEL} is failing. "),
         (1, [V6], f"web2 ({V6}) in {FIRST_NAME} failed and was withdrawn"),
     ],
@@ -94,3 +96,21 @@ def test_preview_names_the_machine():
     preview = build_preview(commands, forecast, status.server_by_address)
     assert preview["summary"][0]["text"] == "web2 is withdrawn from 6 names"
     assert {"text": "web2 is withdrawn from DNS immediately"} in preview["effects"]
+
+
+@pytest.mark.parametrize(
+    ("balancer", "label"),
+    [
+        (auto_checked_balancer(V4), f"web2 ({V4})"),
+        (make_balancer(FIRST_NAME, V4, f"http://{V4}:80/"), f"web2 ({V4}, http://{V4}:80/)"),
+    ],
+    ids=["auto-detected", "two-checks"],
+)
+def test_log_names_the_machine_whose_page_fails_while_its_port_is_open(balancer, label):
+    sim = ControllerSim(settings(replace(balancer, server_names=((V4, "web2"),)))).start()
+    for status in ("200", "200", "200", "502"):
+        report_responses(sim, {V4: (status, status)})
+        sim.wait(5, keep_fresh=False)
+    *_, message = (text for kind, text in sim.log if kind == "verdict")
+    assert message.startswith(f"{label}: ")
+    assert "HTTP 502" in message

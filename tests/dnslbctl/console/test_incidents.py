@@ -95,8 +95,8 @@ def test_mass_outage_is_shown_with_held_changes(
         "ACTION REQUIRED",
         "15/40",
         "CRITICAL",
-        "25 of 40 endpoints failed;",
-        "5 withdrawals",
+        "25 of 40 servers are failing",
+        "withdrawals",
     )
     viewer.tmux.wait_text("x Review")
     viewer.press_and_wait_for_text("x", "choose the action")

@@ -25,6 +25,7 @@ from tests.decide.status.alerts.outage_setup import (
 )
 
 LAST_RESORT_TEXT = "their addresses stay in DNS as a last resort"
+WITHDRAWN_TEXT = "the failed addresses were withdrawn from DNS"
 LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
@@ -153,9 +154,8 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     held_ids = sim.held_ids()
     assert outage_alert.severity == "critical"
     assert details(outage_alert.sentence) == (
-        "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
-        "(withdrawal limit exceeded). This affects 9 names, with withdrawals held in "
-        "lb6.example.org, lb7.example.org and lb8.example.org"
+        f"This affects {LISTED_NAMES} and 6 other names; withdrawals in lb6.example.org, "
+        "lb7.example.org and lb8.example.org are held for approval (withdrawal limit exceeded)"
         ". Last check of 192.0.6.0: connection refused"
     )
     assert f" run dnslbctl approve {' '.join(held_ids)}, " in outage_alert.next
@@ -164,8 +164,8 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert sim.command("approve", *held_ids).ok
     assert outage_details(sim) == [
         (
-            f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {LISTED_NAMES} "
-            "and 6 other names"
+            f"This affects {LISTED_NAMES} and 6 other names; {WITHDRAWN_TEXT}"
+            ". Last check of 192.0.0.0: connection refused"
         )
     ]
     assert outage_alerts(sim)[0].severity == "warning"  # More than half are still down.
@@ -182,9 +182,7 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
         ". Last check of 192.0.0.0: connection refused"
     )
     fail_endpoints(sim, *[f"192.0.3.{j}" for j in range(4)])
-    assert (
-        ", lb2.example.org and 1 other name are down: all 16 endpoints " in outage_details(sim)[0]
-    )
+    assert ", lb2.example.org and 1 other name are down; the failed " in outage_details(sim)[0]
 
 
 @pytest.mark.slow
@@ -200,9 +198,9 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     fail_endpoints(sim, "192.0.2.1", "192.0.3.1")
     assert outage_details(sim) == [
         (
-            "lb0.example.org is down, and more names are affected. In total, 7 of 40 endpoints "
-            "failed; 4 of them are still in DNS as a last resort. Last check of 192.0.0.0: "
-            "connection refused"
+            "lb0.example.org is down; the failed addresses are still in DNS as a last resort. "
+            "This also affects lb1.example.org, lb2.example.org and lb3.example.org, where "
+            f"{WITHDRAWN_TEXT}. Last check of 192.0.0.0: connection refused"
         )
     ]
 
@@ -235,8 +233,8 @@ def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     fail_endpoints(sim, "192.0.2.1")
     assert outage_details(sim) == [
         (
-            "10 of 20 endpoints failed and were withdrawn from DNS. This "
-            f"affects {LISTED_NAMES} and 7 other names"
+            f"This affects {LISTED_NAMES} and 7 other names; {WITHDRAWN_TEXT}"
+            ". Last check of 192.0.2.1: connection refused"
         )
     ]
 
@@ -331,13 +329,11 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
         fail_endpoints(sim, f"192.0.{i}.1")
         sim.wait(OUTAGE_GAP_S / 2)
     (alert,) = outage_alerts(sim)
-    assert "5 of 40 endpoints failed" in alert.sentence
+    assert alert.sentence.startswith("5 of 40 servers are failing")
     sim.vote_all({"192.0.0.1": "up"})
     sim.wait(10)
     (later_alert,) = outage_alerts(sim)
-    assert details(later_alert.sentence).startswith(
-        "4 of 40 endpoints failed and were withdrawn from DNS"
-    )
+    assert later_alert.sentence.startswith("4 of 40 servers are failing")
     assert later_alert[:4] == alert[:4]
 
 

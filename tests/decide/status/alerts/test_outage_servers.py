@@ -1,4 +1,4 @@
-"""An outage's alert starts with its servers, and its numbers cover all failures."""
+"""An outage's alert says which names are down, on which servers, why, and what to do."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ import pytest
 
 from dnslb.api.text import first_sentence
 from dnslb.model.views.status import StatusAlert
+from dnslb.model.votes.health import PRESUMED_DOWN
 from tests.decide.controller_sim import ControllerSim, make_balancer
 from tests.decide.dual_stack import PRIMARY, STANDBY, healthy_sim, settings_of
 from tests.decide.overrides import harness
 from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
+from tests.decide.websites import WEB1, WEB2, WEB3, healthy_websites
 
 
 def outages(sim: ControllerSim) -> list[StatusAlert]:
@@ -24,8 +26,8 @@ def outages(sim: ControllerSim) -> list[StatusAlert]:
         (2, 1, f"{FIRST} in n000.example.org and n001.example.org failed"),
         (1, 2, f"{FIRST} and {SECOND} are failing. 2 of 3 endpoints in n000"),
         (1, 3, f"{FIRST}, {SECOND} and {THIRD} are failing, so n000.example.org is down"),
-        (6, 1, f"1 of 3 servers is failing: {FIRST}. 6 of 18 endpoints failed"),
-        (6, 2, f"2 of 3 servers are failing: {FIRST} and {SECOND}. 12 of 18 endpoints failed"),
+        (6, 1, f"1 of 3 servers is failing: {FIRST}. This affects n000"),
+        (6, 2, f"2 of 3 servers are failing: {FIRST} and {SECOND}. This affects n000"),
     ],
 )
 def test_text_starts_with_the_servers(name_count: int, failed_count: int, start: str) -> None:
@@ -41,10 +43,8 @@ def test_totals_include_the_failures_of_other_outages() -> None:
     sim.wait(5)
     assert {alert.subject for alert in outages(sim)} == {FIRST, SECOND}
     for alert in outages(sim):
-        assert alert.sentence.startswith(
-            f"2 of 3 servers are failing, including {alert.subject}. 12 of 18 endpoints are down, "
-            "of which 6 belong to this outage"
-        )
+        assert alert.sentence.startswith(f"2 of 3 servers are failing, including {alert.subject}. ")
+        assert "endpoints" not in alert.sentence
 
 
 @pytest.mark.slow
@@ -77,4 +77,44 @@ def test_page_for_lost_ipv4_includes_the_earlier_failures(
         sim.wait(17)
     (page,) = (alert.sentence for alert in outages(sim) if alert.severity == "critical")
     assert "failing: 192.0.2.1 and 192.0.2.2, so IPv4 clients" in page
-    assert "5 of them are still in DNS as a last resort" in page
+    assert "some failed addresses are still in DNS as a last resort" in page
+
+
+@pytest.mark.parametrize(
+    ("broken_count", "names"),
+    [
+        (1, "s0.example.org is"),
+        (2, "s0.example.org and s1.example.org are"),
+        (4, "s0.example.org, s1.example.org, s2.example.org and 1 other name are"),
+    ],
+)
+def test_broken_websites_are_not_blamed_on_servers_that_work(broken_count: int, names: str) -> None:
+    sim = healthy_websites(5)
+    sim.break_websites(range(broken_count), WEB1 + WEB2 + WEB3)
+    (alert,) = outages(sim)
+    assert alert.sentence.startswith(f"{names} down on web1 (192.0.2.1, 2001:db8::1), web2 (")
+    assert alert.sentence.endswith(
+        "in DNS as a last resort. Other names still work on web1, web2 and web3. "
+        "Last check of 192.0.2.1: HTTP 502"
+    )
+    assert alert.next == "dnslbctl why s0.example.org"
+    sim.vote_all("down")
+    assert outages(sim)[0].sentence.startswith("3 of 3 servers are failing: web1 ")
+
+
+def test_names_of_unknown_health_do_not_count_as_working() -> None:
+    sim = healthy_websites(2)
+    sim.break_websites([0], WEB1 + WEB2 + WEB3)
+    sim.vote_all(dict.fromkeys(WEB1, "unknown"))
+    assert "Other names still work on web2 and web3" in outages(sim)[0].sentence
+
+
+def test_partly_failed_server_is_reported_with_the_error_of_a_real_check() -> None:
+    sim = healthy_websites(5)
+    sim.break_websites([3], WEB1)
+    sim.break_websites(range(3), WEB1, PRESUMED_DOWN)
+    assert outages(sim)[0].sentence == (
+        "web1 (192.0.2.1, 2001:db8::1) is failing in 4 names. This affects s0.example.org, "
+        "s1.example.org, s2.example.org and 1 other name; the failed addresses were withdrawn from "
+        "DNS. Last check of 192.0.2.1: HTTP 502"
+    )

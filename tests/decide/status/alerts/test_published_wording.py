@@ -41,7 +41,7 @@ def test_outage_alert_reports_rejected_withdrawals() -> None:
     for held_id in list(sim.held_ids()):
         sim.command("drop", held_id)
     (message,) = outage_texts(sim)
-    assert "; 6 withdrawals were rejected by an operator. " in message
+    assert "lb7.example.org and lb8.example.org were rejected by an operator. " in message
 
 
 def test_outage_alert_reports_a_flapping_address() -> None:
