@@ -266,15 +266,17 @@ def _successors(old: LoadBalancerView, view: LoadBalancerView) -> dict[str, set[
 
 def _with_causes(failovers: list[Failover], status: Status) -> list[Failover]:
     """Add each failure's cause. Endpoint views are costly, so one name's stands for the others."""
+    views = status.loadbalancers
+    failures = [move for failover in failovers for move in failover.moves if move.is_failure]
     cause_by_address: dict[str, Reason | None] = {}
+    # Prefer a name whose own check has failed to one in which the address is presumed down.
+    for move in sorted(failures, key=lambda move: not views[move.name].failure):
+        if move.address not in cause_by_address:
+            endpoints = views[move.name].endpoints
+            reasons = (e.down_reason for e in endpoints if e.endpoint.address == move.address)
+            cause_by_address[move.address] = next(filter(None, reasons), None)
 
     def with_cause(move: Move) -> Move:
-        if not move.is_failure:
-            return move
-        if move.address not in cause_by_address:
-            views = status.loadbalancers[move.name].endpoints
-            reasons = (view.down_reason for view in views if view.endpoint.address == move.address)
-            cause_by_address[move.address] = next(filter(None, reasons), None)
-        return move._replace(cause=cause_by_address[move.address])
+        return move._replace(cause=cause_by_address[move.address]) if move.is_failure else move
 
     return [one._replace(moves=[with_cause(move) for move in one.moves]) for one in failovers]

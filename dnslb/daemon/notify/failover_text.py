@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from dnslb.api.server_names import server_labels
 from dnslb.api.text import is_or_are, join_limited, plural
@@ -65,7 +65,7 @@ def describe_return(returns: Sequence[Move], status: Status, family_note: str = 
     views = status.loadbalancers
     text = f"up again{family_note}"
     if published := [m for m in returns if m.address in (views[m.name].published or ())]:
-        text = f"back{family_note} in {describe_names(published)}"
+        text = f"back{family_note} in {describe_names(_names(published))}"
     if cause := describe_cause(returns):
         text += f" after a failure{cause}"
     return text if published else f"{text}, but not in DNS"
@@ -84,10 +84,9 @@ def _names(moves: Sequence[Move]) -> list[str]:
     return sorted({move.name for move in moves})
 
 
-def describe_names(moves: Sequence[Move]) -> str:
+def describe_names(names: Collection[str]) -> str:
     """Return the only name, or the number of names."""
-    names = _names(moves)
-    return names[0] if len(names) == 1 else plural(len(names), "name", grouped=True)
+    return min(names) if len(names) == 1 else plural(len(names), "name", grouped=True)
 
 
 def _describe_outcome(withdrawals: Sequence[Move], status: Status, absence: str) -> str:
@@ -103,15 +102,17 @@ def _describe_outcome(withdrawals: Sequence[Move], status: Status, absence: str)
             withdrawn.append(move)
     clauses = []
     if withdrawn:
-        clauses.append(f"{absence} {describe_names(withdrawn)}")
+        clauses.append(f"{absence} {describe_names(_names(withdrawn))}")
     if kept:
-        clauses.append(f"kept in {describe_names(kept)} as a last resort")
+        clauses.append(f"kept in {describe_names(_names(kept))} as a last resort")
     return ", ".join(clauses)
 
 
 def describe_cause(moves: Sequence[Move]) -> str:
     """Return the most common cause in parentheses, or "" if no agent gave one."""
-    counts = Counter(_brief_cause(move.cause) for move in moves if move.cause is not None)
+    causes = [move.cause for move in moves if move.cause is not None]
+    observed = [cause for cause in causes if cause.kind != "presumed"]
+    counts = Counter(map(_brief_cause, observed or causes))
     if not counts:
         return ""
     ((cause, _),) = counts.most_common(1)
@@ -119,6 +120,8 @@ def describe_cause(moves: Sequence[Move]) -> str:
 
 
 def _brief_cause(cause: Reason) -> str:
+    if cause.kind == "certificate":  # A cut would leave only one of two possible causes.
+        return str(cause)
     if cause.kind == "status":  # The details are a diagnosis, which differs by name.
         cause = Reason(cause.kind, status=cause.status)
     return truncate(str(cause), _CAUSE_LENGTH_MAX)
