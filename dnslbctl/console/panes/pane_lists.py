@@ -159,12 +159,22 @@ class PaneManager:
             self.active_rows.freeze_order()
         for name, pane in self.panes.items():
             is_active = name == self.active
-            if name in self._stale_panes and not (is_active and pane.rows.is_order_frozen):
+            if name in self._stale_panes and not (is_active and self._keeps_rows(name)):
                 self._stale_panes.discard(name)
                 pane.rows.show_rows(self._sorted_row_keys(name))
             elif all_visible or is_active:
                 pane.rows.repaint_changed()
             self.paint_subtitle(name)
+
+    def _keeps_rows(self, pane: str) -> bool:
+        """Return whether a pane must keep its rows for now.
+
+        A change of membership shows at once, because the operator looks for it after the command.
+        """
+        rows = self.panes[pane].rows
+        if pane == "members" and set(self._sorted_row_keys(pane)) != set(rows.keys):
+            return False
+        return rows.is_order_frozen
 
     def rebuild(self, pane: str) -> None:
         if self._model.has_data:

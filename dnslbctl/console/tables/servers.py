@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dnslb.api import messages
+from dnslb.api.servers import shown_state
 from dnslbctl.console.tables.table import Column, Table
 from dnslbctl.pages.servers import cause_cell, dns_cell, server_cell, state_cell
 from dnslbctl.state.server_index import ServerKey
@@ -26,10 +27,10 @@ class ServerTable(Table[messages.Server]):
             Column("server", min(max(label_width, 7), _SERVER_WIDTH_MAX), cell=self._label),
             *self._site_columns(servers),
             Column("state", 13, cell=self._state),
-            Column("age", 4, cell=self._age, drop_rank=1, aligns_right=True),
+            Column("age", 4, cell=self._age, drop_rank=2, aligns_right=True),
             Column("in DNS", dns_width, cell=dns_cell, aligns_right=True),
             # Any narrower, and "safe to stop in 51s" could be cut to "safe to stop".
-            Column("cause", cell=cause_cell, drop_rank=3, min_width=20, is_prose=True),
+            Column("cause", cell=cause_cell, drop_rank=1, min_width=20, is_prose=True),
         )
 
     def _site_columns(self, servers: Sequence[messages.Server]) -> list[Column[messages.Server]]:
@@ -37,13 +38,13 @@ class ServerTable(Table[messages.Server]):
         width = max((len(",".join(server["sites"])) for server in servers), default=0)
         if not width:
             return []
-        return [Column("site", min(max(width, 4), _SITE_WIDTH_MAX), cell=self._sites, drop_rank=2)]
+        return [Column("site", min(max(width, 4), _SITE_WIDTH_MAX), cell=self._sites, drop_rank=3)]
 
     def _find_row(self, key: ServerKey) -> messages.Server | None:
         return self._model.servers.find(key.server)
 
     def _label(self, server: messages.Server) -> Span:
-        return server_cell(server), "bold"
+        return server_cell(server), "dim" if shown_state(server) == "removed" else "bold"
 
     def _sites(self, server: messages.Server) -> Span:
         return sanitize(",".join(server["sites"])), ""

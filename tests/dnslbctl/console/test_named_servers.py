@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.model.votes.health import PRESUMED_DOWN
 from dnslbctl.client import Client
+from tests.decide.websites import WEB1, WEB2, WEB3, healthy_websites
 from tests.dnslbctl.console.actions import submit
 from tests.dnslbctl.console.driver import run_console
 from tests.dnslbctl.shared_servers import MACHINES, named_servers, serving
@@ -49,3 +51,19 @@ def test_drain_is_one_command_with_the_name(served, keys, lb):
 
     run_console(served.daemon.path, scenario)
     assert [(c.kind, c.subjects, c.lb) for c in served.commands] == [("drain", ("web2",), lb)]
+
+
+def test_error_of_a_failed_check_is_visible_in_each_row_at_80_columns(tmp_path):
+    sim = healthy_websites(3)
+    sim.break_websites([0, 1], WEB1, PRESUMED_DOWN)
+    sim.break_websites([2], WEB1)
+    sim.break_websites([0], WEB2)
+    sim.break_websites([1], WEB3[1:])
+
+    async def scenario(driver):
+        await driver.press("2")
+        rows = [row for row in driver.rows() if " of 3  " in row]
+        assert ["HTTP 502" in row for row in rows] == [True] * 3, driver.text
+
+    with serving(sim, tmp_path / "s") as served:
+        run_console(served.daemon.path, scenario)

@@ -134,6 +134,21 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
     assert sent_commands == [(name, arguments) for _, name, arguments, _ in COMMAND_CASES]
 
 
+def test_new_member_is_listed_when_its_form_closes(daemon: Daemon) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
+        await driver.press("3", "down")
+        rows = driver.console.lists.active_rows
+        selected_id = rows.key
+        await fill_add_nonvoter_form(driver)
+        await submit(driver)
+        await driver.wait_text("Close")
+        await driver.press("escape")
+        await driver.wait_until(lambda: "ber-5" in rows.keys)  # The clock stands still.
+        assert rows.key == selected_id
+
+    asyncio.run(run_console_async(daemon.path, scenario, row_freeze_s=3.0))
+
+
 @PARAMETRIZE_COMMAND_CASES
 def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
