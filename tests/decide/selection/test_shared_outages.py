@@ -65,6 +65,14 @@ def run_outage(seed: int) -> ControllerSim:
     return sim
 
 
+def has_mixed_priorities(sim: ControllerSim) -> bool:
+    """Return whether a record set has had several priorities, although no policy asks for that."""
+    lb = sim.settings.by_name[NAME]
+    rrsets = (c.after for plan in sim.applied_plans for c in plan.changes if c.after)
+    priorities = ({e.priority for e in lb.endpoints if e.address in r.values} for r in rrsets)
+    return lb.policy.when_all_down != "all" and max(map(len, priorities)) > 1
+
+
 @pytest.mark.parametrize(
     "first_seed",
     [0, *(pytest.param(n * SEEDS_PER_TEST, marks=pytest.mark.slow) for n in range(1, 21))],
@@ -75,3 +83,4 @@ def test_outage_of_both_families_deletes_no_record_set(first_seed: int) -> None:
         deleted = [c.key for plan in sim.applied_plans for c in plan.changes if c.after is None]
         assert not deleted, f"seed {seed}"
         assert {key.rtype for key in sim.records} == {"A", "AAAA"}, f"seed {seed}"
+        assert not has_mixed_priorities(sim), f"seed {seed}"
