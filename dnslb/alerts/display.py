@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from msgspec import UNSET
+
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
@@ -83,6 +85,9 @@ def completed(incident: Incident) -> Incident:
     has_outage = any(alert.kind == Kind.ALL_DOWN for alert in incident.problems)
     if has_outage and incident.affects_clients is not True:
         incident = replace(incident, affects_clients=incident.severity == "critical")
+    critical_kinds = {alert.kind for alert in incident.problems if alert.severity == "critical"}
+    if incident.has_named_hold is UNSET and Kind.HELD_WITHDRAWAL in critical_kinds:
+        incident = replace(incident, has_named_hold=True)
     if incident.kind:
         return incident
     if not incident.problems:

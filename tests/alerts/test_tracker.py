@@ -42,7 +42,7 @@ def test_hold_down_continues_when_a_problem_moves_to_the_other_log(has_lasting_l
     tracker = IncidentTracker("example", lambda: 1, START)
     tracker.start((), START)
     problems = {ALL_DOWN: Problem(StatusAlert.new("critical", *ALL_DOWN, "bad", "look"), ALL_DOWN)}
-    for second in range(60, 70):
+    for second in range(60, 90):
         now = START.advanced_by(second)
         assert list(tracker.due(now, None)) == []
         is_lasting = has_lasting_leader == (second < 65)
@@ -65,7 +65,7 @@ def kinds_sent_without_a_leader(alerts, stored_incidents=()):
     tracker = IncidentTracker("example", lambda: 1, START)
     tracker.set_stored_incidents(stored_incidents)
     problems = {alert.key: Problem(alert, alert.key) for alert in alerts}
-    for second in range(15):
+    for second in range(35):
         now = START.advanced_by(second)
         tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
     return [message.incident.kind for _, message in tracker.due(now, None)]
@@ -108,7 +108,7 @@ def test_members_without_a_lasting_leader_share_an_id_however_they_show_an_outag
         tracker.start((), START)
         alert = StatusAlert.new("critical", shown_kind, "www", "www is down", "look")
         problems = {ALL_DOWN: Problem(alert, ALL_DOWN)}
-        for second in range(15):
+        for second in range(35):
             now = START.advanced_by(second)
             tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
         ids += [message.incident.id for _, message in tracker.due(now, None)]
@@ -129,7 +129,7 @@ def test_new_leader_uses_the_id_of_followers_that_stand_in(term, uptime_s, led_s
         tracker.start((), START)
         for second in range(uptime_s - led_s, uptime_s):
             tracker.update({}, START.advanced_by(second), is_leader=is_leader, can_send=True)
-        for second in range(15):
+        for second in range(35):
             now = START.advanced_by(uptime_s + second)
             tracker.update(
                 problems, now, is_leader=is_leader, can_send=True, has_lasting_leader=is_leader
@@ -169,7 +169,7 @@ class Member:
 
 def leader_with_unstored_page(key: AlertKey) -> tuple[Member, str]:
     member = Member()
-    member.run(11, key, is_leader=True)
+    member.run(31 if key == ALL_DOWN else 11, key, is_leader=True)
     ((_, incident_id),) = member.messages
     return member, incident_id
 
@@ -223,7 +223,7 @@ def test_member_that_is_cut_off_does_not_resolve_what_the_cluster_may_have_store
 @pytest.mark.parametrize("is_attended", [True, False])
 def test_stopping_member_resolves_an_outage_only_if_it_has_ended(is_attended):
     member = Member()
-    member.run(11, ALL_DOWN, is_leader=is_attended, is_attended=is_attended)
+    member.run(31, ALL_DOWN, is_leader=is_attended, is_attended=is_attended)
     member.run(1, ALL_DOWN, is_leader=False, is_attended=is_attended)
     assert [state for state, _ in member.messages] == ["firing"]
     assert member.tracker.orphaned_incidents() == []
@@ -233,7 +233,7 @@ def test_stopping_member_resolves_an_outage_only_if_it_has_ended(is_attended):
 
 def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
     member = Member()
-    member.run(10, ALL_DOWN, is_leader=True, is_attended=False)
+    member.run(30, ALL_DOWN, is_leader=True, is_attended=False)
     (incident,) = member.tracker.shared_log.incidents
     assert member.messages == [("firing", incident.id)]
 
@@ -243,10 +243,10 @@ def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
 def test_shared_id_is_not_resolved_while_a_later_outage_with_that_id_lasts(gap_s):
     later_outage = AlertKey(Kind.ALL_DOWN, "api")
     member = Member()
-    member.run(12, ALL_DOWN, is_leader=True, is_attended=False)
+    member.run(32, ALL_DOWN, is_leader=True, is_attended=False)
     member.run(gap_s, is_leader=True)
     member.tracker.set_stored_incidents(member.tracker.shared_log.incidents)
-    member.run(12, later_outage, is_leader=False, is_attended=False)
+    member.run(32, later_outage, is_leader=False, is_attended=False)
     incident_id = member.messages[0][1]
     member.run(300, later_outage, is_leader=True)
     assert member.messages == [("firing", incident_id)] * 2
@@ -256,10 +256,10 @@ def test_shared_id_is_not_resolved_while_a_later_outage_with_that_id_lasts(gap_s
 
 def test_new_leader_uses_the_id_of_a_member_that_saw_no_lasting_leader():
     follower = Member()
-    follower.run(11, ALL_DOWN, is_leader=False, is_attended=False)
+    follower.run(31, ALL_DOWN, is_leader=False, is_attended=False)
     leader = Member()
     leader.run(5, ALL_DOWN, is_leader=False)
-    leader.run(11, ALL_DOWN, is_leader=True)
+    leader.run(26, ALL_DOWN, is_leader=True)
     assert leader.messages == follower.messages != []
     leader.run(130, is_leader=True)
     leader.run(11, ALL_DOWN, is_leader=True)
@@ -270,9 +270,9 @@ def test_new_leader_gives_another_outage_its_own_id():
     other_outage = AlertKey(Kind.ALL_DOWN, "api")
     member = Member()
     member.run(1, ALL_DOWN, is_leader=False)
-    member.run(11, ALL_DOWN, is_leader=True)
+    member.run(31, ALL_DOWN, is_leader=True)
     member.run(1, ALL_DOWN, other_outage, is_leader=False)
-    member.run(11, ALL_DOWN, other_outage, is_leader=True)
+    member.run(31, ALL_DOWN, other_outage, is_leader=True)
     assert len(set(member.messages)) == 2
 
 
@@ -400,9 +400,9 @@ def test_page_that_a_brief_leader_could_not_deliver_is_sent_by_its_successor():
             )
         return tracker.cluster.incidents, [message.state for _, message in tracker.due(now, None)]
 
-    stored, undelivered = lead_without_delivering((), range(13), is_lasting=False)
+    stored, undelivered = lead_without_delivering((), range(33), is_lasting=False)
     assert undelivered == ["firing"]
-    _, due = lead_without_delivering(stored, range(13, 70), is_lasting=True)
+    _, due = lead_without_delivering(stored, range(33, 90), is_lasting=True)
     assert due == ["firing"]
 
 
@@ -426,7 +426,7 @@ def test_state_of_a_new_page_depends_on_its_kind_and_the_leader(
     key, is_leader, is_attended, states
 ):
     member = Member()
-    member.run(11, key, is_leader=is_leader, is_attended=is_attended)
+    member.run(31, key, is_leader=is_leader, is_attended=is_attended)
     assert states_of(member) == states
 
 
@@ -445,7 +445,7 @@ def test_unstored_page_is_stranded_and_handed_over_until_the_store_has_it():
 
 def test_stand_in_page_that_the_leader_has_resolved_opens_again_if_its_alert_still_fires():
     member = Member()
-    member.run(11, ALL_DOWN, is_leader=False, is_attended=False)
+    member.run(31, ALL_DOWN, is_leader=False, is_attended=False)
     member.tracker.set_stored_incidents(member.tracker.own.incidents)
     member.run(1, ALL_DOWN, is_leader=False, is_attended=False)
     assert states_of(member) == ["handed-over"]

@@ -6,7 +6,8 @@ It runs only in calm scenarios, without a recurring disturbance or a failing rec
   the overrides and the providers' faults in the simulated world. Further failed servers of a
   page's names belong to that page, which is sent again for its first name that is down.
 - ``false-alarm``: a page is not a duplicate, and is sent again only when one of its own names gets
-  worse. Only the alerts and faults of its own names and providers keep it open.
+  worse, or first needs an approval. Only the alerts and faults of its own names and providers keep
+  it open.
 
 dnslb's own links between alerts are trusted, except for outages, which it groups by time.
 `Escalations` follows the warnings.
@@ -25,6 +26,7 @@ from tests.generated.grouping import Grouping
 from tests.generated.oracle import Oracle, Violation
 from tests.generated.pages import (
     BLOCKED,
+    FIRST_OUTAGE_WAIT_S,
     OUTAGE,
     PAGE_DEADLINE_S,
     PROVIDER,
@@ -67,6 +69,7 @@ class _Incident:
     message_ids: set[str] = field(default_factory=set)
     last_sent_at: float = LONG_AGO
     has_worsened: bool = False
+    has_repeated_for_hold: bool = False
     down_names: set[str] = field(default_factory=set)
     """The names in its title that were down, unless they have recovered before its other alerts."""
     is_only_held: bool = False
@@ -229,7 +232,7 @@ class IncidentOracle(Grouping):
         }
         self.is_settled = not self._unpaged_since_by_name
         for name, since in self._unpaged_since_by_name.items():
-            if now > since + PAGE_DEADLINE_S + self._slack_s:
+            if now > since + FIRST_OUTAGE_WAIT_S + PAGE_DEADLINE_S + self._slack_s:
                 raise Violation("silent", f"no page after {now - since:.0f} s for unlisted {name}")
 
     def _has_causes_of(self, page: Page, balancer: Balancer) -> bool:
@@ -365,6 +368,9 @@ class IncidentOracle(Grouping):
             or page.may_be_shared
             or not self._was_stored(incident.last_sent_at)
         )
+        if not is_justified and "dnslbctl approve" in message["text"]:
+            is_justified = not (incident.is_only_held or incident.has_repeated_for_hold)
+            incident.has_repeated_for_hold = True
         if not is_justified:
             raise Violation("false-alarm", f'"{page.title}" was sent again, but is no worse')
         self._note_message(page, message, sent_at)

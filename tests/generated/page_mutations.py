@@ -30,9 +30,9 @@ SCENARIO = Scenario(
     (
         Step("start"),
         Step("receiver", how="error", wait=0),
-        Step("fail", 1, how="refused", wait=20),
+        Step("fail", 1, how="refused", wait=40),
         Step("receiver", wait=90),
-        Step("fail", 2, how="refused", wait=60),
+        Step("fail", 2, how="refused", wait=80),
         Step("stop", target="leader", how="term", wait=0),
         Step("start", wait=130),
     ),
@@ -40,7 +40,7 @@ SCENARIO = Scenario(
 )
 """Two outages that overlap, with a failed delivery and a restart."""
 CALM_SCENARIO = replace(SCENARIO, steps=tuple(s for s in SCENARIO.steps if s.how != "error"))
-_FLAP = (Step("fail", 1, how="refused", wait=25), Step("recover", 1, wait=45))
+_FLAP = (Step("fail", 1, how="refused", wait=45), Step("recover", 1, wait=45))
 FLAPPING_SCENARIO = Scenario(
     1,
     (Name("www", (1,)),),
@@ -73,7 +73,7 @@ LOST_AGENTS_SCENARIO = Scenario(
     (Name("www", (1,)),),
     (
         Step("start"),
-        Step("fail", 1, how="refused", wait=30),
+        Step("fail", 1, how="refused", wait=50),
         Step("agent_fault", target="a1", how="stop", wait=0),
         Step("agent_fault", target="a2", how="stop", wait=150),
         Step("agents_recover", wait=90),
@@ -88,7 +88,7 @@ UNKNOWN_NEIGHBOUR_SCENARIO = Scenario(
     (Name("www", (1,)), Name("api", (2, 3))),
     (
         Step("start"),
-        Step("fail", 1, how="refused", wait=20),
+        Step("fail", 1, how="refused", wait=40),
         Step("fail", 2, how="unroutable", wait=5),
         Step("recover", 1, wait=150),
         Step("recover", 2),
@@ -101,7 +101,7 @@ FAULTY_RECEIVER_SCENARIO = Scenario(
     (
         Step("start"),
         Step("receiver", how="error", wait=0),
-        Step("fail", 1, how="refused", wait=25),
+        Step("fail", 1, how="refused", wait=45),
         Step("receiver", wait=20),
         Step("recover", 1, wait=15),
     ),
@@ -138,7 +138,7 @@ ESCALATING_SCENARIO = Scenario(
     (
         Step("start", wait=70),
         Step("fail", 1, how="refused", wait=90),
-        Step("fail", 2, how="refused", wait=30),
+        Step("fail", 2, how="refused", wait=50),
     ),
     warns_below=True,
 )
@@ -149,9 +149,9 @@ BAD_DEPLOY_SCENARIO = Scenario(
     (
         Step("start", wait=70),
         Step("fail", 4, how="refused", wait=0),
-        Step("fail", 1, how="refused", wait=25),
-        Step("fail", 2, how="refused", wait=25),
-        Step("fail", 3, how="refused", wait=60),
+        Step("fail", 1, how="refused", wait=15),
+        Step("fail", 2, how="refused", wait=15),
+        Step("fail", 3, how="refused", wait=80),
     ),
     guard=True,
     awaits_resolution=True,

@@ -2,8 +2,9 @@
 
 `AlertOracle` requires the right critical alerts in the status, and this requires that they page.
 
-- ``silent``: a page is open 30 s after a critical alert that lasts 10 s. If the receiver fails
-  until the alert has ended, it still gets the page, at the slower pace of other retries. If clients
+- ``silent``: a page is open 30 s after a critical alert that lasts 10 s. For a name's first
+  outage, both times are 20 s longer. If the receiver fails until the alert has ended, it still gets
+  the page, at the slower pace of other retries, or a warning if the alert was short. If clients
   get a failed address, a page has said so. A page does not resolve while its alert fires.
 - ``false-alarm``: a page has a critical alert, and resolves after it. The number of messages is
   bounded.
@@ -26,9 +27,12 @@ from tests.generated.incident_oracle import IncidentOracle
 from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
 from tests.generated.pages import (
     BLOCKED,
+    FIRST_OUTAGE_WAIT_S,
+    HELD_BACK_S_MAX,
     HOLD_DOWN_S,
     PAGE_DEADLINE_S,
     PROVIDER,
+    SHORT_INCIDENT_S,
     AlertKey,
     LinkedAlert,
     Message,
@@ -81,6 +85,8 @@ class PageOracle:
         self._seen_at_by_family: dict[str, float] = {}
         # By each alert's key and `since`.
         self._unpaged_alerts: dict[tuple[AlertKey, object], _UnpagedAlert] = {}
+        # By when each outage of the current leader had used up its longer wait.
+        self._wait_end_by_key: dict[AlertKey, float] = {}
         # Since when the clients of each name have had a failed address that no page told of.
         self._untold_since_by_name: dict[str, float] = {}
         # Since when each running member has been in a crash loop that has no page.
@@ -123,6 +129,11 @@ class PageOracle:
         back_off_s = min(RETRY_S_MAX, 2 * (self._receiver_faulty_at - self._fault_started_at))
         return self._receiver_faulty_at + back_off_s + PAGE_DEADLINE_S
 
+    @property
+    def _late_page_deadline(self) -> float:
+        """Like `_retry_deadline`, for a page that is held back because its alerts have ended."""
+        return self._receiver_faulty_at + PAGE_DEADLINE_S + HELD_BACK_S_MAX
+
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now = self._truth.now()
@@ -161,6 +172,8 @@ class PageOracle:
                 self._on_page(message, sent_at)
                 self._grouping.note_alerts(alerts, logged)
                 self._drop_paged_alerts()
+            elif "ended before it could be delivered" in message["text"]:
+                self._on_late_warning(sent_at)
         self._message_count = len(self._truth.notifications)
         self._require_pages(leader_alerts)
         self._grouping.require_own_pages(leader_alerts)
@@ -180,6 +193,7 @@ class PageOracle:
         if identity != self._leader_identity:
             self._leader_identity = identity
             self._unpaged_alerts.clear()
+            self._wait_end_by_key.clear()  # It may have been stopped during an earlier outage.
             self._model.leader_change_times.append(self._truth.now())
         return link_root_causes(leader["attention"]) if leader else []
 
@@ -198,7 +212,10 @@ class PageOracle:
             page.add(message, names)
             self._grouping.on_repeat(page, message, sent_at)
             return
-        due_from = self._fault_started_at if sent_at <= self._retry_deadline else sent_at
+        held_back_until = self._fault_started_at + HELD_BACK_S_MAX
+        may_be_late = held_back_until <= sent_at <= self._late_page_deadline
+        may_be_late |= sent_at <= self._retry_deadline
+        due_from = self._fault_started_at if may_be_late else sent_at
         is_cluster = self._truth.scenario.members > 1
         may_be_shared = is_cluster and self._model.disturbed_at > due_from - RESOLVE_S
         page = Page(
@@ -217,6 +234,14 @@ class PageOracle:
         self.has_duplicate |= bool(earlier_pages) and all(earlier_pages)
         self._grouping.on_new_page(page, message, earlier_pages)
         self._pages_by_id[message["id"]] = page
+
+    def _on_late_warning(self, sent_at: float) -> None:
+        """Accept a warning in place of the page for short alerts that have resolved."""
+        self._page_open_at = max(self._page_open_at, sent_at - RESOLVE_S + self._slack_s)
+        for identity, unpaged in list(self._unpaged_alerts.items()):
+            has_resolved = unpaged.last_seen < sent_at - RESOLVE_S + self._slack_s
+            if has_resolved and unpaged.last_seen - unpaged.first_seen < SHORT_INCIDENT_S:
+                del self._unpaged_alerts[identity]
 
     def _open_until(self, page: Page) -> float:
         """Return until when none of a page's alerts can have left it."""
@@ -272,13 +297,16 @@ class PageOracle:
             related_keys = linked.related_keys | unpaged.linked_alert.related_keys
             unpaged.linked_alert = linked._replace(related_keys=related_keys)
             unpaged.last_seen = now
+            if now - unpaged.first_seen > HOLD_DOWN_S and linked.alert["subject"] != "more":
+                self._wait_end_by_key.setdefault(key_of(linked.alert), now + FIRST_OUTAGE_WAIT_S)
         self._drop_paged_alerts()
         for identity, unpaged in list(self._unpaged_alerts.items()):
             has_ended = unpaged.last_seen < now
-            deadline = max(unpaged.first_seen, self._receiver_faulty_at) + PAGE_DEADLINE_S
-            if has_ended:
-                deadline = max(deadline, self._retry_deadline)
-            if has_ended and unpaged.last_seen - unpaged.first_seen < HOLD_DOWN_S:
+            counts_from = unpaged.first_seen + self._outage_wait_s(unpaged)
+            deadline = max(counts_from, self._receiver_faulty_at) + PAGE_DEADLINE_S
+            if has_ended and unpaged.first_seen <= self._retry_deadline:
+                deadline = max(deadline, self._late_page_deadline)
+            if has_ended and unpaged.last_seen - counts_from < HOLD_DOWN_S:
                 del self._unpaged_alerts[identity]
             elif now > deadline + self._slack_s:
                 alert = unpaged.linked_alert.alert
@@ -286,6 +314,12 @@ class PageOracle:
                 text = f"{alert['kind']}: {alert['sentence']} (open pages: {titles})"
                 waited_s = now - unpaged.first_seen
                 raise Violation("silent", f"no page after {waited_s:.0f} s for {text}")
+
+    def _outage_wait_s(self, unpaged: _UnpagedAlert) -> float:
+        """Return how much longer than other alerts this one may wait."""
+        kind, _ = key = key_of(unpaged.linked_alert.alert)
+        is_first = unpaged.first_seen < self._wait_end_by_key.get(key, NEVER)
+        return FIRST_OUTAGE_WAIT_S if is_first and kind in ("all-down", "family-down") else 0
 
     def _drop_paged_alerts(self) -> None:
         self._unpaged_alerts = {

@@ -11,6 +11,9 @@ from tests.generated.alert_oracle import Alert
 
 HOLD_DOWN_S = 10
 PAGE_DEADLINE_S = 30
+FIRST_OUTAGE_WAIT_S = 20
+SHORT_INCIDENT_S = 300
+HELD_BACK_S_MAX = 300
 """The limits in `docs/internals/notifications.md`."""
 OUTAGE = "outage"
 PROVIDER = "provider"

@@ -65,6 +65,8 @@ class CrashLoopDetector:
         self._alerts = alerts
         self.is_stable = False
         """Whether this process had a clean start, or has run for `PROBATION_S`."""
+        self.has_persistent_files = False
+        """Whether the file has outlasted an earlier process, and can still be written."""
 
     async def run(self, stop_requested: trio.Event) -> None:
         """Record the start, and return once the request to stop has been recorded too."""
@@ -100,6 +102,7 @@ class CrashLoopDetector:
                 return StartRecord()
             fields = json.loads(data)
             walls = tuple(float(wall) for wall in fields["unclean_walls"])
+            self.has_persistent_files = True
             return StartRecord(bool(fields["is_running"]), walls)
         except (OSError, ValueError, KeyError, TypeError) as error:
             log.warning("cannot read %s, so earlier crashes are not counted: %s", self._path, error)
@@ -110,6 +113,7 @@ class CrashLoopDetector:
         try:
             await trio.to_thread.run_sync(self._file.write, data, abandon_on_cancel=True)
         except OSError as error:
+            self.has_persistent_files = False
             log.warning("cannot write %s, so crashes may be miscounted: %s", self._path, error)
 
 

@@ -68,6 +68,13 @@ class FiringTimes:
 
 
 @dataclass(frozen=True, slots=True)
+class OutageWait:
+    """The wait before the page for a name's first outage (`dnslb.alerts.outage_waits`)."""
+
+    ends_wall: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
 class EndedDrain:
     """The end of the drain of an address that has yet to return to a name."""
 
@@ -116,6 +123,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """In an instance's own store, the addresses still out after a drain, by `failure_key`."""
     address_owners: Mapping[str, AddressOwner] = {}
     """The addresses in ``[servers]``, and those that left it and may still be served or cached."""
+    outage_waits: Mapping[str, OutageWait] = {}
+    """In an instance's own store, the waits of the last six hours, by alert kind and name."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.alerting.crash_loop import CrashLoopDetector
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.assembly.alerting import _local_file
+from dnslb.election.singleton import SlotFile
 from tests.daemon.sample_data import empty_status
 from tests.fake_clock import FakeClock
 from tests.generated.io_doubles import run_without_thread
@@ -122,3 +124,18 @@ def test_replica_without_a_state_directory_keeps_the_file_beside_its_socket(tmp_
     assert _local_file(load_config(flags, {}), "starts.json") == tmp_path / "a.sock.starts.json"
     config = load_config([*flags, "--state-dir", f"{tmp_path}/state"], {})
     assert _local_file(config, "starts.json") == tmp_path / "state/starts.json"
+
+
+async def test_files_are_persistent_if_they_outlast_a_process_and_stay_writable(
+    host: Host, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def has_persistent_files() -> bool:
+        detector = CrashLoopDetector(host.path, "a", host.clock, Mock())
+        with trio.move_on_after(1):
+            await detector.run(trio.Event())
+        return detector.has_persistent_files
+
+    assert not await has_persistent_files()
+    assert await has_persistent_files()
+    monkeypatch.setattr(SlotFile, "write", Mock(side_effect=OSError("read-only file system")))
+    assert not await has_persistent_files()

@@ -28,6 +28,8 @@ from tests.daemon.sample_data import empty_status
 from tests.fake_clock import FakeClock
 
 CONFIG = NotifyConfig(command=("notify",))
+FIRST_OUTAGE_S = 30
+"""How long a name's first outage must last to page."""
 ALL_DOWN_KEY, NO_LEADER_KEY = ("all-down", "www"), ("raft-no-leader", "n1")
 LEASE_ALERT_KEY = ("kubernetes", "dns/dnslb")
 
@@ -99,6 +101,7 @@ class NotifierHarness:
             coordinator,
             is_leader=lambda: self.is_leader,
             local_store=local_store,
+            keeps_state=lambda: True,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
             on_change=self._count_change,

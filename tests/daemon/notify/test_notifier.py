@@ -21,6 +21,7 @@ from dnslb.model.views.status import AlertFacts
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
     CONFIG,
+    FIRST_OUTAGE_S,
     LEASE_ALERT_KEY,
     NO_LEADER_KEY,
     FakeStore,
@@ -34,14 +35,14 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
     store, local_store = FakeStore(), FakeStore()
     async with running_notifier(store, local_store) as old_leader:
         old_leader.fire(ALL_DOWN_KEY)
-        await trio.sleep(2 * CRITICAL_DELAY_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         assert old_leader.notifications == ["firing all-down"]
     async with running_notifier(store, local_store, is_leader=False) as new_leader:
         new_leader.fire(ALL_DOWN_KEY, ("all-down", "api"))
-        await trio.sleep(2 * CRITICAL_DELAY_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         assert new_leader.notifications == []
         new_leader.is_leader = True
-        await trio.sleep(2 * CRITICAL_DELAY_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         assert new_leader.notifications == ["firing all-down"]
         new_leader.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
@@ -120,7 +121,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(2 * CRITICAL_DELAY_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.error = None
         await trio.sleep(150)
         assert member.notifications == []
@@ -145,7 +146,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
     store = FakeStore()
     async with running_notifier(store, FakeStore(), config=config) as old_leader:
         old_leader.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S - 2)
+        await trio.sleep(FIRST_OUTAGE_S - 2)
         assert old_leader.incident_series_labels == []
         await trio.sleep(4)
         (labels,) = old_leader.incident_series_labels
@@ -172,7 +173,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
 async def test_open_incident_is_listed_with_the_id_of_its_page(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         (incident,) = member.notifier.open_incidents
         assert (incident.id, incident.ended_wall) == (member.delivery_attempts[0].incident.id, None)
         assert member.notifier.tracker.current_alerts(incident.id) == member.status.value.attention
@@ -187,7 +188,7 @@ async def test_open_incident_is_listed_with_the_id_of_its_page(autojump_clock: M
 async def test_return_between_two_samples_delays_the_resolution(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(RESOLVE_S / 2)
         member.fire(ALL_DOWN_KEY)
@@ -214,14 +215,14 @@ async def test_consequence_of_a_local_cause_opens_no_incident_of_the_cluster(
 
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
-        member.delivery_delay_s = 30.0
+        member.delivery_delay_s = 40.0
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.fire(("all-down", "api"))
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.alerts.clear("all-down", "api")
         assert len(member.incident_series_labels) == 2
-        await trio.sleep(60)
+        await trio.sleep(120)
         assert member.notifications == ["firing all-down"] * 2
 
 
@@ -231,7 +232,7 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
     async with running_notifier(store, FakeStore()) as member:
         for expected_count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
-            await trio.sleep(CRITICAL_DELAY_S + 2)
+            await trio.sleep(FIRST_OUTAGE_S + 2)
             assert len(member.notifications) == expected_count
 
 
@@ -258,7 +259,7 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
         member.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(1000)
         member.fire(("all-down", "api"))
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         assert "firing" in [notification.state for notification in member.delivery_attempts[-2:]]
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 300)
         assert (
@@ -273,7 +274,7 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
 ) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN_KEY)
-        for _ in range(8):
+        for _ in range(9):
             await trio.sleep(4)
             member.is_leader = not member.is_leader
         assert member.notifications == ["firing all-down"]
@@ -285,7 +286,7 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
 ) -> None:
     async with running_notifier(FakeStore(), FakeStore(), is_leader=is_leader) as member:
         member.fire(ALL_DOWN_KEY if is_leader else LEASE_ALERT_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
     (notification,) = member.delivery_attempts
     assert notification.impact.startswith("none known: ")
     assert notification.impact.endswith("known to this instance)") != is_leader
@@ -447,6 +448,7 @@ async def test_members_without_a_lasting_leader_report_failed_addresses_under_on
     autojump_clock: MockClock, alert_key: tuple[str, str]
 ) -> None:
     store = FakeStore()
+    hold_down_s = FIRST_OUTAGE_S if alert_key == ALL_DOWN_KEY else CRITICAL_DELAY_S
     async with (
         running_notifier(store, FakeStore(), is_leader=False) as first,
         running_notifier(store, FakeStore(), is_leader=False) as second,
@@ -454,7 +456,7 @@ async def test_members_without_a_lasting_leader_report_failed_addresses_under_on
         for member in (first, second):
             set_lasting_leader(member, exists=False)
             member.fire(alert_key, ("no-zone", "api"))
-            await trio.sleep(CRITICAL_DELAY_S + 2)
+            await trio.sleep(hold_down_s + 2)
             assert member.notifications == [f"firing {alert_key[0]}"]
             member.alerts.clear("no-zone")
         assert first.delivery_attempts[0].incident.id == second.delivery_attempts[0].incident.id
@@ -498,7 +500,7 @@ async def test_incident_resolves_although_the_lease_keeps_lapsing(
 ) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.alerts.clear(*ALL_DOWN_KEY)
         for _ in range(9):
             member.is_leader = False
@@ -508,7 +510,7 @@ async def test_incident_resolves_although_the_lease_keeps_lapsing(
         assert member.notifications == ["firing all-down", "resolved all-down"]
 
 
-@pytest.mark.parametrize("unattended_s", [CRITICAL_DELAY_S - 3, CRITICAL_DELAY_S + 3])
+@pytest.mark.parametrize("unattended_s", [FIRST_OUTAGE_S - 3, FIRST_OUTAGE_S + 3])
 @pytest.mark.slow
 async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_leader(
     autojump_clock: MockClock, unattended_s: float
@@ -547,7 +549,7 @@ async def test_open_incident_has_the_names_of_its_alerts(autojump_clock: MockClo
     _, name = ALL_DOWN_KEY
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(CRITICAL_DELAY_S + 2)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         ((_, incident),) = member.notifier.tracker.open_incidents()
         assert affected_names(incident, {name, "other.example.org"}) == {name}
         assert not affected_names(incident, {"other.example.org"})

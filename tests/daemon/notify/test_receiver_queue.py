@@ -18,6 +18,7 @@ from dnslb.config.tables.receivers import Receiver
 from dnslb.daemon.notify import receiver_queue
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
+    FIRST_OUTAGE_S,
     LEASE_ALERT_KEY,
     FakeStore,
     running_notifier,
@@ -45,7 +46,7 @@ async def test_broken_receiver_neither_delays_nor_repeats_messages(
         chat, pager = member.inboxes["chat"], member.inboxes["pager"]
         chat.is_broken, chat.delay_s = True, delay_s
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(PAGE_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         assert pager.states() == ["firing"]
         await trio.sleep(100)
         member.alerts.clear(*ALL_DOWN_KEY)
@@ -116,7 +117,7 @@ async def test_severity_is_the_lowest_that_a_receiver_gets(autojump_clock: MockC
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("breaks_after_s", "expected"), [(0, BOTH_STATES), (20, ["resolved"])])
+@pytest.mark.parametrize(("breaks_after_s", "expected"), [(0, BOTH_STATES), (40, ["resolved"])])
 async def test_next_leader_sends_what_any_receiver_lacks(
     autojump_clock: MockClock, breaks_after_s: float, expected: list[str]
 ) -> None:
@@ -159,7 +160,7 @@ async def test_reload_that_drops_the_broken_receiver_repeats_nothing(
     async with running_notifier(store, FakeStore(), config=TWO) as member:
         member.inboxes["chat"].is_broken = True
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(PAGE_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         member.notifier.reconfigure(config_with(*names))
         await trio.sleep(4)
     assert [member.inboxes[name].states() for name in names] == [["firing"]] * len(names)
@@ -174,7 +175,7 @@ async def test_reload_names_the_incidents_that_stay_open_at_a_removed_receiver(
     async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
         member.inboxes["chat"].is_broken = True
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(PAGE_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
         (warning,) = member.notifier.reconfigure(config_with("mail"))
         (page,) = member.inboxes["pager"].messages
         assert "a removed receiver (pager)" in warning
@@ -239,6 +240,6 @@ async def test_reload_uses_the_new_url_of_a_secret_file(
         await trio.sleep(300)
         member.notifier.reconfigure(config("new"))
         member.fire(ALL_DOWN_KEY)
-        await trio.sleep(PAGE_S)
+        await trio.sleep(FIRST_OUTAGE_S + 2)
     assert member.inboxes["old"].states("no-zone") == ["firing"]
     assert member.inboxes["new"].states() == ["firing"]

@@ -1,0 +1,80 @@
+"""Delays the page for a name's first outage, so that one restart pages nobody. No I/O.
+
+When an outage has lasted for the usual hold-down, its page waits for another `EXTRA_WAIT_S`. Each
+name and kind gets that once in six hours, because repeated short outages must still page.
+
+The wait ends at a fixed time, which an instance keeps in its own store. Followers track it too, so
+neither a restart nor a leader change renews it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from dnslb.alerts.hold_down import HoldDownTracker
+from dnslb.alerts.problems import Problem
+from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_kinds import Kind
+from dnslb.model.current_time import Now
+from dnslb.model.state.facts import Facts, OutageWait
+
+EXTRA_WAIT_S = 20.0
+WAIT_INTERVAL_S = 6 * 3600.0
+"""The time from the end of a wait until the same alert may get another."""
+_OUTAGE_KINDS = (Kind.ALL_DOWN, Kind.FAMILY_DOWN)
+
+
+class OutageWaits:
+    """The waits that are running, or that ended within `WAIT_INTERVAL_S`.
+
+    ``keeps_state`` returns whether this instance's own store is known to outlast a restart.
+    """
+
+    def __init__(self, keeps_state: Callable[[], bool]) -> None:
+        self._keeps_state = keeps_state
+        # The hold-downs of the logs omit the problems that a follower leaves to the leader.
+        self._hold_down = HoldDownTracker()
+        self._end_by_key: dict[AlertKey, Now] = {}
+        self._updated_mono = 0.0
+
+    def update(self, problems: Mapping[AlertKey, Problem], now: Now) -> None:
+        """Start the waits that are due. Call this with all problems, before the logs see them."""
+        self._updated_mono = now.mono
+        for key, end in list(self._end_by_key.items()):
+            if now.mono - end.mono >= WAIT_INTERVAL_S:
+                del self._end_by_key[key]
+        keys = [key for key, problem in problems.items() if self._is_first_outage(key, problem)]
+        self._hold_down.record_sample(dict.fromkeys(keys, "critical"), now.mono)
+        for key in keys:
+            if not self._hold_down.remaining_s(key, "critical"):
+                # Processes that lose their state would otherwise each wait for the same outage.
+                may_have_waited = problems[key].has_unknown_start and not self._keeps_state()
+                self._end_by_key[key] = now if may_have_waited else now.advanced_by(EXTRA_WAIT_S)
+
+    def _is_first_outage(self, key: AlertKey, problem: Problem) -> bool:
+        is_outage = key.kind in _OUTAGE_KINDS and problem.severity == "critical"
+        return is_outage and key not in self._end_by_key
+
+    def remaining_s(self, key: AlertKey) -> float:
+        """Return how much longer a problem's page waits, as of the last update."""
+        end = self._end_by_key.get(key)
+        return 0.0 if end is None else max(end.mono - self._updated_mono, 0.0)
+
+    def end(self, key: AlertKey, now: Now) -> None:
+        """End a problem's wait early, if it is running."""
+        if self.remaining_s(key):
+            self._end_by_key[key] = now
+
+    def to_stored(self) -> Facts:
+        rows = {" ".join(key): OutageWait(end.wall) for key, end in self._end_by_key.items()}
+        return Facts(outage_waits=rows)
+
+    def restore(self, facts: Facts, now: Now) -> None:
+        """Continue the waits of an earlier process, and its progress towards them."""
+        self._hold_down.restore(facts.hold_downs, now)
+        for row_key, row in facts.outage_waits.items():
+            kind, _, subject = row_key.partition(" ")
+            remaining_s = row.ends_wall - now.wall
+            if remaining_s > EXTRA_WAIT_S:  # The wall clock was set back.
+                remaining_s = 0.0
+            self._end_by_key[AlertKey(kind, subject)] = now.advanced_by(remaining_s)
