@@ -302,7 +302,8 @@ class PageOracle:
         self._drop_paged_alerts()
         for identity, unpaged in list(self._unpaged_alerts.items()):
             has_ended = unpaged.last_seen < now
-            counts_from = unpaged.first_seen + self._outage_wait_s(unpaged)
+            key, _ = identity
+            counts_from = unpaged.first_seen + self._outage_wait_s(key, unpaged.first_seen)
             deadline = max(counts_from, self._receiver_faulty_at) + PAGE_DEADLINE_S
             if has_ended and unpaged.first_seen <= self._retry_deadline:
                 deadline = max(deadline, self._late_page_deadline)
@@ -315,10 +316,10 @@ class PageOracle:
                 waited_s = now - unpaged.first_seen
                 raise Violation("silent", f"no page after {waited_s:.0f} s for {text}")
 
-    def _outage_wait_s(self, unpaged: _UnpagedAlert) -> float:
+    def _outage_wait_s(self, key: AlertKey, began_at: float) -> float:
         """Return how much longer than other alerts this one may wait."""
-        kind, _ = key = key_of(unpaged.linked_alert.alert)
-        is_first = unpaged.first_seen < self._wait_end_by_key.get(key, NEVER)
+        kind, _ = key
+        is_first = began_at < self._wait_end_by_key.get(key, NEVER)
         return FIRST_OUTAGE_WAIT_S if is_first and kind in ("all-down", "family-down") else 0
 
     def _drop_paged_alerts(self) -> None:
@@ -356,15 +357,20 @@ class PageOracle:
         """Require that the page for a failed address in DNS has said that clients are affected."""
         now = self._truth.now()
         overdue_names = _names_with_failures(self._alert_oracle.overdue_problems)
-        lasting_names = _names_with_failures(self._alert_oracle.lasting_problems)
+        problems = self._alert_oracle.lasting_problems
+        lasting_names = _names_with_failures(problems)
+        down_names = {problem.copy.key for problem in problems if problem.kind == "all-down"}
         untold_since_by_name = {}
         for name in overdue_names | lasting_names.intersection(self._untold_since_by_name):
             pages = self._grouping.pages_about(name)
             if not pages or any(page.has_told_impact for page in pages):
                 continue
             since = untold_since_by_name[name] = self._untold_since_by_name.get(name, now)
+            counts_from = since
+            if name in down_names:
+                counts_from += self._outage_wait_s(("all-down", name), since)
             # The wait for a leader counts once, however often it changes.
-            deadline = max(since, self._receiver_faulty_at) + PAGE_DEADLINE_S + self._slack_s
+            deadline = max(counts_from, self._receiver_faulty_at) + PAGE_DEADLINE_S + self._slack_s
             deadline += LEADER_WAIT_S_MAX * (self._model.unsettled_at > since)
             if now > deadline and name in overdue_names:
                 text = f'the page "{pages[0].title}" has not said so after {now - since:.0f} s'
