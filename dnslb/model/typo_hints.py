@@ -6,6 +6,10 @@ import re
 import unicodedata
 from collections.abc import Iterable
 
+POOLS_EXAMPLE = (
+    'pools = [{ name = "a.example.org", weight = 3 }, { name = "b.example.org", weight = 1 }]'
+)
+
 _WORD_LENGTH_MAX = 80
 _ANTONYM_PAIRS = (
     ("min", "max"),
@@ -85,5 +89,6 @@ def steering_hint(key: str) -> str:
         return ""
     return (
         "; to split clients by weight or location, list load balancers as pools in a [steer] "
-        "table: see docs/guides/weights-and-geo.md"
+        f'table, such as [steer."www.example.org"] with {POOLS_EXAMPLE}; '
+        "see docs/guides/weights-and-geo.md"
     )

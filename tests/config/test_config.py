@@ -13,6 +13,7 @@ from dnslb.config.syntax.errors import PROBLEMS_MAX, ConfigProblems
 from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.octodns_table import OctodnsTable, reveal_secrets
+from dnslb.config.tables.table_keys import REFERENCE_HINT
 from dnslb.errors import ConfigError
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import GuardSettings
@@ -83,7 +84,7 @@ def test_config_problems_are_raised_as_one_config_error(loader: ConfigLoader) ->
 def test_number_of_reported_errors_is_capped(loader: ConfigLoader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
     problems = loader.problems(toml)
-    assert problems[0] == "dnslb.toml:1: x0: unknown key"
+    assert problems[0] == "dnslb.toml:1: x0: unknown key" + REFERENCE_HINT
     assert len(problems) == PROBLEMS_MAX + 1
     assert problems[-1] == "7 more errors are not shown"
 
@@ -493,7 +494,7 @@ class TestFile:
     ) -> None:
         loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
         argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
-        assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key"]
+        assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key" + REFERENCE_HINT]
         loader.file.write_bytes("port = 1234\r\n".encode(encoding))
         assert loader.load(argv=argv).port == 1234
 

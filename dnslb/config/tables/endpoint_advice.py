@@ -16,9 +16,12 @@ _EXAMPLE_ADDRESS = "192.0.2.1"
 _REFERENCE_RE = re.compile(r"[a-z][a-z0-9-]{0,62}(\.ipv[46])?")
 _PATH_RE = re.compile(r"/[\w./-]{0,80}")
 _PORT_RE = re.compile(r"[0-9]{1,5}")
+_PLAIN_URL_RE = re.compile(
+    rf"(?P<scheme>\w+)://[\w.-]+(:(?P<port>{_PORT_RE.pattern}))?(?P<path>{_PATH_RE.pattern})?"
+)
 _PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
 _SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
-_SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
+SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
 
 
 def first_host(*values: object) -> str | None:
@@ -43,13 +46,16 @@ def standby_advice(host: str | None) -> str:
 
 
 def check_url_advice(host: str | None, check: object, table: Mapping[str, object]) -> str:
-    """Return how to check ``host`` with the scheme or path ``check``, at the port in ``table``."""
+    """Return how to check ``host`` with a scheme, path or URL, at the port in ``table``."""
+    if isinstance(check, str) and (match := _PLAIN_URL_RE.fullmatch(check)):
+        check = match["scheme"]
+        table = {**match.groupdict(), **table}
     port = _matching_text(_PORT_RE, table.get("port"))
     check_path = _matching_text(_PATH_RE, check)
     if host and check_path and not port:
         return f'to check that page, set path = "{check_path}" in the load balancer\'s table'
     scheme = check.lower() if isinstance(check, str) else ""
-    if scheme not in _SCHEMES:
+    if scheme not in SCHEMES:
         usual_schemes = (name for name, number in _PORT_BY_SCHEME.items() if str(number) == port)
         scheme = next(usual_schemes, "http")
     url = f"{scheme}://{_url_host(host or _EXAMPLE_ADDRESS)}"
@@ -60,6 +66,15 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
         return f'{advice} "{url}"'
     path = check_path or _matching_text(_PATH_RE, table.get("path")) or "/"
     return f'{advice} "{url}{path}", and set host-header to the website\'s name'
+
+
+def check_command_advice(host: str | None) -> str:
+    """Return how to check ``host`` with a command."""
+    url = f"exec://{_url_host(host or _EXAMPLE_ADDRESS)}/usr/local/bin/check {{host}}"
+    return (
+        f'to check with a command, write each endpoint as a URL, such as "{url}". Exit code 2 '
+        "means down; if your command fails with 1, add dead-codes = [1]"
+    )
 
 
 def record_type_advice(host: str | None, rtype: str) -> str:

@@ -2,20 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
+from dnslb.config.syntax.key_spelling import key_words
 from dnslb.config.tables.endpoint_advice import (
+    SCHEMES,
+    check_command_advice,
     check_url_advice,
     first_host,
     record_type_advice,
     standby_advice,
     standby_entry,
 )
+from dnslb.model.typo_hints import steering_hint
 
 METRICS_PORT_NOTE = "For the port of dnslb's own metrics, move this key above the first table"
+NO_INCLUDE_TEXT = "a configuration file cannot include another file"
 ABSENT_TEXT_SETTING = r"body = 'regex:\A(?!(?s:.*)TEXT)'"
+ALERTS_ADVICE = (
+    "to send alerts, list the receivers in [notify], such as "
+    'to = ["mailto://localhost?from=dnslb@example.org&to=ops@example.org"] for a local mail '
+    "server; for Slack and other receivers, see docs/operations/alerting.md"
+)
 
-_KEYS_BY_ADVICE = {
+# A key matches an entry of these tables if it has the same words, apart from `_FILLER_WORDS`,
+# plurals and their order. An entry that ends in "*" allows any other words. Other entries do not,
+# because `raft-timeout` is not about the timeout of a check.
+_FILLER_WORDS = (
+    "check",
+    "health",
+    "healthcheck",
+    "http",
+    "monitor",
+    "probe",
+    "request",
+    "response",
+    "seconds",
+)
+
+_LB_KEYS_BY_ADVICE = {
     "dnslb always verifies certificates: for a self-signed or private one, set ca to that "
     "certificate or its CA, and server-name to a name that it is valid for": (
         "allow-insecure",
@@ -49,10 +74,21 @@ _KEYS_BY_ADVICE = {
         "success-threshold",
         "up-thresh",
     ),
-    "set body to the text that the response must contain": (
-        "expected-body",
+    'set body to the text that an HTTP response must contain, such as body = "Welcome"': (
+        "body",
+        "body-contains",
+        "body-match",
+        "body-text",
+        "contains",
+        "content",
+        "expect-body",
+        "expect-content",
+        "expect-string",
         "keyword",
+        "match",
+        "must-contain",
         "search-string",
+        "text",
     ),
     f"to fail the check if the response contains TEXT, set {ABSENT_TEXT_SETTING}": (
         "body-absent",
@@ -66,6 +102,142 @@ _KEYS_BY_ADVICE = {
         "not-contains",
         "should-not-contain",
     ),
+    "set expect to the lowest and highest healthy HTTP status, such as expect = [200, 299]": (
+        "code",
+        "expect",
+        "expect-code",
+        "expect-status",
+        "ok-code",
+        "status",
+        "status-code-*",
+        "valid-status",
+    ),
+    'to limit how long a check may take, write timeout = "3s"': (
+        "connect-timeout",
+        "connection-timeout",
+        "read-timeout",
+        "timeout",
+    ),
+    'to set the time between checks, write interval = "10s"': (
+        "every",
+        "frequency",
+        "inter",
+        "interval",
+        "period",
+    ),
+    'to choose the page of an auto-detected check, write path = "/health"': (
+        "page",
+        "path",
+        "uri",
+        "url",
+        "url-path",
+    ),
+    "dnslb publishes all healthy endpoints that have the lowest priority number; for "
+    f'active/passive, write endpoints = ["192.0.2.1", {standby_entry("192.0.2.2")}]': (
+        "active-passive",
+        "algorithm",
+        "balance",
+        "failover",
+        "failover-mode",
+        "mode",
+        "policy",
+        "round-robin",
+        "strategy",
+    ),
+}
+"""Advice that applies in the table of a load balancer."""
+
+_OTHER_KEYS_BY_ADVICE = {
+    "metrics are always served at /metrics; to choose the address and port, write "
+    'listen = "127.0.0.1" and port = 9153 above the first table': (
+        "exporter-*",
+        "listen-address",
+        "listen-port",
+        "metrics-*",
+        "prometheus-*",
+        "telemetry-*",
+    ),
+    "dnslb logs only to standard error; above the first table, write debug = true for more "
+    "detail, or json-logging = true for JSON": (
+        "log-*",
+        "logfile",
+        "logging-*",
+        "loglevel",
+        "syslog-*",
+        "verbose",
+        "verbosity",
+    ),
+    ALERTS_ADVICE: (
+        "alert-*",
+        "alerting-*",
+        "discord-*",
+        "email-*",
+        "mail-*",
+        "mailto",
+        "mattermost-*",
+        "notification-*",
+        "notify-*",
+        "pagerduty-*",
+        "slack-*",
+        "smtp-from",
+        "smtp-host",
+        "smtp-server",
+        "telegram-*",
+        "webhook-*",
+    ),
+    "an instance is named after its host; for another name, write "
+    'instance-identifier = "ns1" above the first table': (
+        "instance-name",
+        "member-id",
+        "node-id",
+        "node-name",
+        "raft-id",
+        "raft-node-id",
+        "server-id",
+    ),
+    "to bootstrap a Raft cluster, use dnslb cluster new, or list each member's "
+    "instance-identifier and raft-address above the first table, as in raft-first-members = "
+    '["ns1=192.0.2.1:3648", "ns2=192.0.2.2:3648", "ns3=192.0.2.3:3648"]; '
+    "see docs/guides/high-availability.md": (
+        "cluster",
+        "cluster-members",
+        "cluster-nodes",
+        "initial-cluster",
+        "join-*",
+        "peers-*",
+        "raft-members",
+        "raft-nodes",
+        "raft-servers",
+    ),
+    "to keep a server out of DNS, comment it out; for maintenance, run dnslbctl drain SERVER, "
+    "and later dnslbctl clear SERVER": (
+        "disable",
+        "disabled",
+        "down",
+        "drain",
+        "drained",
+        "enable",
+        "enabled",
+        "maintenance",
+    ),
+    f"{NO_INCLUDE_TEXT}; put all tables in one file, which a script can assemble": (
+        "conf-dir",
+        "config-dir",
+        "import",
+        "include",
+        "include-dir",
+        "include-file",
+    ),
+    'with provider = "file", name the directory of the zone files above the first table, as in '
+    'file-dir = "/var/lib/bind"; see docs/providers/zone-files.md': ("zone-file", "zone-path"),
+    'with provider = "bind", name only the primary above the first table, as in '
+    'bind-server = "192.0.2.53"; its secondaries get each change by zone transfer': (
+        "bind-secondaries",
+        "bind-secondary",
+        "dns-servers",
+        "name-servers",
+        "secondaries",
+    ),
 }
 
 # The advice for these keys depends on their values. They are spelt as `_normalize` returns them.
@@ -78,28 +250,70 @@ _SERVER_LIST_KEYS = (
     "hosts",
     "ips",
     "members",
+    "nodes",
     "origins",
     "pool",
     "server",
     "servers",
+    "targets",
     "upstreams",
 )
 _CHECK_KEYS = ("check", "checktype", "healthcheck", "protocol", "scheme")
+_PORT_KEYS = ("checkport", "healthcheckport", "port")
+_POSSIBLE_CHECK_KEYS = ("kind", "mode", "probe", "service", "type")
+"""Keys that choose the check only if their value is a scheme."""
+_COMMAND_KEYS = (
+    "checkcmd",
+    "checkcommand",
+    "checkscript",
+    "cmd",
+    "command",
+    "exec",
+    "externalcheck",
+    "healthcheckcommand",
+    "plugin",
+    "script",
+)
 
 
 def _normalize(key: str) -> str:
     return key.lower().replace("-", "").replace("_", "")
 
 
-_ADVICE_BY_KEY = {
-    _normalize(key): advice for advice, keys in _KEYS_BY_ADVICE.items() for key in keys
-}
+def without_filler_words(key: str) -> str:
+    """Return ``key`` without the words that a load balancer's keys omit, as in ``http-method``."""
+    return "-".join(word for word in key_words(key) if word not in _FILLER_WORDS)
 
 
-def foreign_key_hint(key: str) -> str:
-    """Return the advice for ``key`` in kebab, snake or camel case, to append to an error; or ""."""
-    advice = _ADVICE_BY_KEY.get(_normalize(key))
-    return f"; {advice}" if advice else ""
+def _singular_words(text: str) -> set[str]:
+    return {word.removesuffix("s") for word in key_words(text)}
+
+
+def _matches_any(key: str, entries: Iterable[str]) -> bool:
+    words = _singular_words(without_filler_words(key))
+    for entry in entries:
+        entry_words = _singular_words(entry)
+        if words == entry_words or (entry.endswith("*") and words > entry_words):
+            return True
+        if words == _singular_words(_normalize(entry)):  # As in "zonefile".
+            return True
+    return False
+
+
+def foreign_key_hint(key: str, *, is_in_lb: bool = False) -> str:
+    """Return the advice for the subject of ``key``, to append to an error; or ""."""
+    for advice, entries in _LB_KEYS_BY_ADVICE.items():
+        if _matches_any(key, entries):
+            return f"; {advice}" if is_in_lb else f'; {advice} (in a table [lb."NAME"])'
+    for advice, entries in _OTHER_KEYS_BY_ADVICE.items():
+        if _matches_any(key, entries):
+            return f"; {advice}"
+    return steering_hint(key)
+
+
+def subject_hint(key: str, table: Mapping[str, object]) -> str:
+    """Return the advice for ``key`` of a table that is not a load balancer's; or ""."""
+    return endpoint_setting_hint(key, table) or foreign_key_hint(key)
 
 
 def find_endpoint_settings(lb_table: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -115,15 +329,27 @@ def find_endpoint_settings(lb_table: Mapping[str, object]) -> Iterator[tuple[str
 
 
 def endpoint_setting_hint(key: str, table: Mapping[str, object]) -> str:
-    """Return a hint if ``key`` of ``table`` asks for a standby, a protocol or a port; or ""."""
+    """Return a hint if ``key`` of ``table`` asks for a standby, a check type or a port; or ""."""
     word = _normalize(key)
     if word in _STANDBY_KEYS:
         host = first_host(table.get("address"), table.get("server"), table[key])
         return f"; {standby_advice(None if word == 'primary' else host)}"
-    if word == "port" or word in _CHECK_KEYS:
-        check = next((table[name] for name in table if _normalize(name) in _CHECK_KEYS), None)
+    is_port = word in _PORT_KEYS
+    if is_port:
+        table = {**table, "port": table[key]}
+    if is_port or _chooses_check(key, table[key]):
+        check = next((value for name, value in table.items() if _chooses_check(name, value)), None)
         return f"; {check_url_advice(_example_host(table), check, table)}"
+    if word in _COMMAND_KEYS:
+        return f"; {check_command_advice(_example_host(table))}"
     return ""
+
+
+def _chooses_check(key: str, value: object) -> bool:
+    word = _normalize(key)
+    if word in _POSSIBLE_CHECK_KEYS:
+        return isinstance(value, str) and value.lower() in SCHEMES
+    return word in _CHECK_KEYS
 
 
 def server_key_hint(key: str, value: object) -> str:

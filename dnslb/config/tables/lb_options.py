@@ -9,11 +9,12 @@ from typing import Any, NamedTuple, TypedDict, TypeVar, cast
 
 from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import SECRET, Flag, ValueReader
+from dnslb.config.syntax.key_spelling import key_typo_hint
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import read_secret, world_readable_warning
 from dnslb.config.tables import split_horizon
 from dnslb.config.tables.client_certificate import read_client_certificate
-from dnslb.config.tables.foreign_keys import foreign_key_hint
+from dnslb.config.tables.foreign_keys import foreign_key_hint, without_filler_words
 from dnslb.config.tables.http_options import (
     AUTHORIZATION_HEADER,
     LOGIN_KEYS,
@@ -35,6 +36,7 @@ from dnslb.config.tables.table_keys import (
     RedisKeys,
     RequestKeys,
     TcpKeys,
+    file_suffix_hint,
     unknown_key_hint,
 )
 from dnslb.errors import InvalidValue
@@ -208,7 +210,12 @@ class OptionReader:
                 with self.problems.recording_errors(key_origin):
                     self._add(options, LB_KEYS[key], raw_value, key_origin)
             elif key not in ("endpoints", FROM):
-                hint = foreign_key_hint(key) or unknown_key_hint(key, self.known_keys)
+                hint = (
+                    file_suffix_hint(key, LB_KEYS)
+                    or foreign_key_hint(key, is_in_lb=True)
+                    or key_typo_hint(without_filler_words(key), LB_KEYS)
+                )
+                hint = unknown_key_hint(key, self.known_keys, hint)
                 self.problems.error(origin.where(key), f"unknown load balancer key{hint}")
         if self.problems.errors_added == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
             with self.problems.recording_errors(origin):

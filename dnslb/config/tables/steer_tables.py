@@ -6,13 +6,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
+from dnslb.config.syntax.key_spelling import key_typo_hint
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.steer_warnings import find_warnings
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import MARKER_LABEL, plain_name, to_name
 from dnslb.model.steering import Clients, Pool, SteeredName, parse_clients
-from dnslb.model.typo_hints import typo_hint
+from dnslb.model.typo_hints import POOLS_EXAMPLE
 
 POOLS_MAX = 32
 CLIENTS_MAX = 500
@@ -76,14 +77,16 @@ def _read_pools(table: object) -> tuple[Pool, ...]:
     _reject_unknown_keys(table, ("pools",))
     items = table.get("pools")
     if not isinstance(items, list) or not 0 < len(items) <= POOLS_MAX:
-        raise InvalidValue(f"pools must be a list of 1 to {POOLS_MAX} pools")
+        raise InvalidValue(
+            f"pools must be a list of 1 to {POOLS_MAX} pools, such as {POOLS_EXAMPLE}"
+        )
     return tuple(map(_read_pool, items))
 
 
 def _reject_unknown_keys(table: Collection[str], known_keys: Sequence[str]) -> None:
     for key in table:
         if key not in known_keys:
-            hint = typo_hint(key, known_keys) or f"; expected {', '.join(known_keys)}"
+            hint = key_typo_hint(key, known_keys) or f"; expected {', '.join(known_keys)}"
             raise InvalidValue(f"unknown key {key[:80]!r}{hint}")
 
 

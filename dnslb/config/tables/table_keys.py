@@ -37,8 +37,10 @@ from dnslb.config.syntax.flag_types import (
     list_of,
     whole_seconds_kind,
 )
+from dnslb.config.syntax.key_spelling import intended_key, key_typo_hint, key_words
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.foreign_keys import ALERTS_ADVICE
 from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NAMESPACE_NAMES_MAX, TABLE_NAMES_MAX
@@ -53,7 +55,6 @@ from dnslb.model.checks.http_options import METHODS, SourcedValue
 from dnslb.model.checks.monitor import TEXT_LENGTH_MAX
 from dnslb.model.checks.service_protocols import ROLES
 from dnslb.model.names import to_name
-from dnslb.model.typo_hints import steering_hint, typo_hint
 
 T = TypeVar("T")
 
@@ -634,7 +635,7 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
 }
 
 
-_NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
+REFERENCE_HINT = "; the valid keys are listed in docs/reference/configuration.md"
 _DEFAULT_HINT = " or, as the default for all names, above the first table"
 MISPLACED_NAME_HINT = (
     "; a key belongs to the last table header above it, so to add a load balancer, "
@@ -642,20 +643,33 @@ MISPLACED_NAME_HINT = (
 )
 
 
-def unknown_key_hint(key: str, known_keys: Collection[str]) -> str:
-    """Return a hint to append to the error for an unknown key, or "".
+def unknown_key_hint(key: str, known_keys: Collection[str], subject_hint: str = "") -> str:
+    """Return a hint to append to the error for an unknown key.
 
-    The hint names the table that the key belongs in, the guide for it, or a similar key in
-    ``known_keys``.
+    The hint is the first of these that applies: the table that the key belongs in, the intended key
+    in ``known_keys``, ``subject_hint``, and where the valid keys are listed.
     """
-    if "." in key and not typo_hint(key, known_keys):
-        return MISPLACED_NAME_HINT
-    if hint := steering_hint(key):
-        return hint
     for location, table_keys in _KEYS_BY_TABLE.items():
         if key in table_keys:
             return f"; this key belongs in {location}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"
-    return typo_hint(key, known_keys) or (_NOTIFY_HINT if known_keys is NOTIFY_KEYS else "")
+    if hint := key_typo_hint(key, known_keys):
+        return hint
+    if "." in key:
+        return MISPLACED_NAME_HINT
+    return subject_hint or REFERENCE_HINT
+
+
+def file_suffix_hint(key: str, known_flags: Mapping[str, Flag[Any]]) -> str:
+    """Return a hint if ``key`` adds "file" to the key of a secret or a path; or ""."""
+    words = key_words(key)
+    if words[-1:] != ("file",):
+        return ""
+    if (known_key := intended_key("-".join(words[:-1]), known_flags)) is None:
+        return ""
+    kind = known_flags[known_key].kind
+    if kind.is_secret:
+        return f'; to read the secret from a file, write {known_key} = "file:PATH"'
+    return f"; did you mean {known_key}?" if kind is PATH else ""
 
 
 def read_keys(
@@ -674,7 +688,11 @@ def read_keys(
     settings = {}
     for key, raw_value in table.items():
         if (flag := known_flags.get(key)) is None:
-            problems.error(origin.where(key), f"{error_prefix}{unknown_key_hint(key, known_flags)}")
+            hint = file_suffix_hint(key, known_flags)
+            if not hint and known_flags is NOTIFY_KEYS:
+                hint = f"{REFERENCE_HINT}; {ALERTS_ADVICE}"
+            hint = unknown_key_hint(key, known_flags, hint)
+            problems.error(origin.where(key), f"{error_prefix}{hint}")
             continue
         reader = ValueReader(flag.kind, origin.child(key), problems, environ)
         value = reader.read((raw_value,))
