@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from typing import Any
 
 import pytest
@@ -439,14 +438,18 @@ def test_unquoted_dotted_name_gets_quoting_advice(
     )
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("depth", [990, 3000])
-def test_deeply_nested_tables_are_reported(loader: ConfigLoader, depth: int) -> None:
-    toml, expected_message = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"
-    try:
-        tomllib.loads(toml)
-    except RecursionError:  # Newer Python versions limit the parts of a key.
-        expected_message = "nested too deeply"
+@pytest.mark.parametrize(
+    ("depth", "expected_message"),
+    [
+        (250, "unknown load balancer key"),
+        (990, "more than 256 parts"),
+        (3000, "more than 256 parts"),
+    ],
+)
+def test_deeply_nested_tables_are_reported(
+    loader: ConfigLoader, depth: int, expected_message: str
+) -> None:
+    toml = "[lb]\n" + "x." * depth + "y = []"
     assert expected_message in loader.problems(toml)[0]
 
 
