@@ -1,4 +1,4 @@
-"""Explains how long one broken site can go unnoticed on a server that hosts many names."""
+"""Explains how long one broken website can go unnoticed on a server that hosts many names."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def describe_page_interval(lbs: tuple[LoadBalancer, ...]) -> str:
         return ""
     addresses = sorted({c.address for c in checks if c.monitor.interval_s == interval_s})
     return (
-        f"{interval_s:g} s on {join_limited(addresses, ADDRESSES_SHOWN_MAX)}, so one broken site "
-        f"can go unnoticed for up to {math.ceil(interval_s / 60)} minutes; ports are checked every "
-        "second. To check an important name more often, give it interval = 15"
+        f"{interval_s:g} s on {join_limited(addresses, ADDRESSES_SHOWN_MAX)}, so one broken "
+        f"website can go unnoticed for up to {math.ceil(interval_s / 60)} minutes; ports are "
+        "checked every second. To check an important name more often, give it interval = 15"
     )

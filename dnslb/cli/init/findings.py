@@ -194,7 +194,7 @@ def _website_findings(
     if probe.lost:
         text += (
             f"; {join_limited(probe.lost, 3)} served the same page for an unrelated host name, so "
-            "this site may no longer be hosted there"
+            "this website may no longer be hosted there"
         )
     if survey.records.wildcard:
         text += (

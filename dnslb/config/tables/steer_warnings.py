@@ -65,7 +65,7 @@ def _check_host_headers(steered: SteeredName, lbs: Sequence[LoadBalancer]) -> It
         if any(header.partition(":")[0] == plain_name(lb.name) for header in headers):
             yield (
                 f"the checks of the pool {lb.name} request the pool's own name, so a server's "
-                f"default site can pass them while {steered.name} fails; add host-header = "
+                f"default website can pass them while {steered.name} fails; add host-header = "
                 f'"{client_host}" to [lb."{plain_name(lb.name)}"]'
             )
 

@@ -17,5 +17,5 @@ def test_interval_within_a_minute_is_not_mentioned() -> None:
 
 def test_longer_interval_is_reported_with_its_server() -> None:
     assert note_for(41).startswith(
-        "80 s on 192.0.2.1, so one broken site can go unnoticed for up to 2 minutes;"
+        "80 s on 192.0.2.1, so one broken website can go unnoticed for up to 2 minutes;"
     )

@@ -323,7 +323,7 @@ def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(
 ) -> None:
     detections = (DetectionResult("http", IP_A, 200), DetectionResult("http", IP_B, 200))
     name_survey = make_surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
-    assert "this site may no longer be hosted there" in render_unwrapped_config(name_survey)
+    assert "this website may no longer be hosted there" in render_unwrapped_config(name_survey)
     type_lines("")
     assert prompts.confirm_probe_findings(name_survey) == name_survey
     type_lines("y")

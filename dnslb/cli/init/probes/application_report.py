@@ -103,7 +103,7 @@ def _describe_cache(app_check: ApplicationCheck) -> str:
         return f"A cache answers GET {get_check.path}"
     is_via_cache = app_check.may_be_cached and passed_through_cache(get_check.response.headers)
     if is_via_cache or (app_check.proxy.has_cache and not has_unique_query(get_check.path)):
-        return f"The site has a cache that may store {get_check.path}"
+        return f"The website has a cache that may store {get_check.path}"
     return ""
 
 
