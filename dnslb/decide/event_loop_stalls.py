@@ -1,4 +1,9 @@
-"""Computes how much of each event loop stall must not count as downtime."""
+"""Computes how much of each event loop stall must not count as downtime.
+
+Continuous stalls must not prevent a withdrawal (`safety.md` 3.2). A small part of each stall
+therefore counts as elapsed time, and further stalls do not restart the round of checks that
+withdrawals wait for after a long one.
+"""
 
 from __future__ import annotations
 

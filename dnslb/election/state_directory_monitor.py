@@ -10,6 +10,8 @@ with what this process last wrote:
   and keep retrying.
 - Locked by another process: do the same, and also stop writing to DNS. If that process stores its
   own state, this one does not resume until it is restarted.
+
+Nothing is ever written to the mount point of an unmounted file system.
 """
 
 from __future__ import annotations

@@ -13,6 +13,9 @@ it outlives checks, load balancer objects and leases:
 
 A failure that is only remembered, from the stored state or from before its name was removed, counts
 again with a majority against the address, or after `FIRST_CHECKS_S` without any majority.
+
+An address whose withdrawal is still stored (`safety.md` 4.9) has completed `down-after`. For any
+other address that is not in DNS, a new process starts `down-after` again.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ while the checks are on schedule, and the address may replace a failed one.
 
 A slow server takes longer, because an agent requests only a few of its pages at once. Its checks
 count as on schedule while it keeps responding, for up to one interval: a regular check is then due.
+
+An address may replace a failed one if it has passed before, is in DNS or a standby, and has no down
+vote or remembered failure. That resolves no incident, and makes no drain safe.
 """
 
 from __future__ import annotations

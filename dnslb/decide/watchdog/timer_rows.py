@@ -2,6 +2,9 @@
 
 A row is renewed often while its alert is pending, so that the next process can tell the time that
 was observed from the time during which no instance ran.
+
+A new process treats an overdue renewal as downtime. A row that is not renewed expires after
+`FAILURE_EXPIRY_S`.
 """
 
 from __future__ import annotations

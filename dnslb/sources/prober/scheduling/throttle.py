@@ -18,6 +18,10 @@ While it is active:
 - Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, or every `URGENT_BATCH_GAP_S_MAX`.
 
 A process that is busy but gets all the CPU that it asks for is never throttled.
+
+The checks of a throttled process use at most half of the CPU that it gets, or 80% once a check has
+waited for half of `report-max-age`. The suspects are requested rechecks, followed by failing
+monitors and the others on their address and port.
 """
 
 from __future__ import annotations
