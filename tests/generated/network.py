@@ -49,7 +49,8 @@ class InMemoryNetwork(trio.abc.SocketFactory):
     def kill(self, member: str) -> None:
         """End a member's connections, and discard whatever it still sends."""
         self.killed_members.add(member)
-        self._end_connections(lambda sock: sock.member == member)
+        if member not in self.isolated_members:  # Otherwise, its peers notice nothing.
+            self._end_connections(lambda sock: sock.member == member)
 
     def isolate_member(self, member: str) -> None:
         self.isolated_members.add(member)

@@ -1,0 +1,130 @@
+"""Compares the scorecard with its record; see `docs/internals/scorecard.md`."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import zlib
+from pathlib import Path
+
+import pytest
+
+from tests.scorecard.case import parse_case
+from tests.scorecard.causes import CAUSES
+from tests.scorecard.mutations import MUTATIONS
+from tests.scorecard.pairs import LOAD_AXES, PLAIN_AXES, missing_pairs
+from tests.scorecard.record import RECORD_PATH, Score, read_record, write_record
+
+RECORD = read_record()
+DEFAULT_CASES = [
+    "two/dual/3/shared-8",
+    "two/dual/3/shared-120",
+    *(mutation.case for mutation in MUTATIONS.values()),
+]
+PAST_BUGS = [
+    "three/ipv4/10/crash/raft/add-name/leader-last",
+    "two/ipv4/60/stall-63/php/ttl-10",
+    "two/ipv4/12/restarts-then-loop/fast/ttl-10",
+    "two/ipv4/12/renewals/fast",
+]
+CASES_PER_TEST = 10
+
+
+def is_in_ci(name):
+    """Choose about a quarter by a hash, so that a new case does not move the others."""
+    return name in PAST_BUGS or zlib.crc32(name.encode()) % 4 == 0
+
+
+def batches():
+    yield pytest.param(DEFAULT_CASES, id="default")
+    others = [name for name in map(str, RECORD) if name not in DEFAULT_CASES]
+    slow = [name for name in others if is_in_ci(name)]
+    long = [name for name in others if not is_in_ci(name)]
+    for names, mark in ((slow, pytest.mark.slow), (long, pytest.mark.long)):
+        for start in range(0, len(names), CASES_PER_TEST):
+            batch = names[start : start + CASES_PER_TEST]
+            yield pytest.param(batch, marks=mark, id=f"{mark.name}-{start}")
+
+
+def run_python(*arguments):
+    command = [sys.executable, *arguments]
+    root = Path(__file__).parents[2]
+    return subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("names", list(batches()))
+def test_no_case_is_worse_than_its_record(names):
+    result = run_python("-m", "tests.scorecard", "--jobs=1", *names)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert f" of {len(names)} cases are right" in result.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", MUTATIONS)
+def test_scorecard_fails_without_a_rule(rule):
+    result = run_python("-m", "tests.scorecard.mutations", rule)
+    assert "0 better and 1 worse" in result.stdout, result.stdout + result.stderr
+    assert result.returncode == 1
+    assert "0.0 s  event  web1" in result.stdout
+
+
+def test_named_cases_are_recorded():
+    assert {*DEFAULT_CASES, *PAST_BUGS} <= set(map(str, RECORD))
+
+
+def test_record_has_every_applicable_pair_of_values():
+    assert not missing_pairs([case for case in RECORD if not case.application], PLAIN_AXES)
+    assert not missing_pairs([case for case in RECORD if case.application], LOAD_AXES)
+
+
+def test_missing_pair_is_found():
+    cases = [c for c in RECORD if (c.event_name, c.application) != ("renewals", "php")]
+    assert (("event_name", "renewals"), ("application", "php")) in missing_pairs(cases, LOAD_AXES)
+
+
+def test_every_wrong_case_has_a_known_cause_and_every_cause_has_a_case():
+    assert {score.cause for score in RECORD.values() if score.faults} == set(CAUSES)
+
+
+def test_update_without_changes_leaves_the_record_as_it_is(tmp_path):
+    write_record(RECORD.values(), tmp_path / "record.txt")
+    assert (tmp_path / "record.txt").read_text() == RECORD_PATH.read_text()
+
+
+@pytest.mark.parametrize(
+    ("faults", "percent", "is_worse", "cause"),
+    [
+        ((), 20, False, ""),
+        (("wrong-answer",), 23, False, "guard"),
+        (("wrong-answer",), 25, True, "guard"),
+        (("missed-page",), 5, True, "unexplained"),
+    ],
+)
+def test_new_fault_or_clearly_higher_share_is_worse(faults, percent, is_worse, cause):
+    recorded = Score(parse_case("two/ipv4/12/long-hang/php"), ("wrong-answer",), 20, "guard")
+    score = Score(recorded.case, faults, percent)
+    assert score.is_worse_than(recorded) == is_worse
+    assert score.with_cause_of(recorded).cause == cause
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [
+        ("two/dual/crash", "expected LAYOUT/FAMILY/NAMES/EVENT"),
+        ("two/dual/3/crush", "unknown event 'crush'; choose from crash, "),
+        ("two/dual/3/crash/leader-lost", "needs the option raft"),
+        ("two/dual/3/crash/restart/reload", "exclude each other"),
+        ("two/ipv4/3/stall-63", "needs an application"),
+    ],
+)
+def test_invalid_name_of_a_case_is_explained(name, error):
+    with pytest.raises(ValueError, match=error):
+        parse_case(name)
+
+
+def test_judge_and_clients_import_nothing_from_dnslb():
+    code = "import sys, tests.scorecard.judge, tests.scorecard.traffic; print(*sys.modules)"
+    modules = run_python("-c", code).stdout.split()
+    assert "tests.scorecard.judge" in modules
+    assert not [module for module in modules if module.startswith("dnslb")]
