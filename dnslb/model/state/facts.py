@@ -83,7 +83,7 @@ class EndedDrain:
 
 @dataclass(frozen=True, slots=True)
 class AddressOwner:
-    """The server that last had an address (`dnslb.daemon.commands.address_owners`)."""
+    """The server that last had an address (`dnslb.daemon.commands.routes.address_owners`)."""
 
     server: str = ""
 

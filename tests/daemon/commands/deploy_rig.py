@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from dnslb.control.stop_advice import fetch_stop_advice
-from dnslb.daemon.commands.address_owners import AddressOwners
-from dnslb.daemon.commands.cname_site_checks import CnameSiteChecks
-from dnslb.daemon.commands.cname_targets import CnameTargets
-from dnslb.daemon.commands.machine_routes import MachineRoutes
+from dnslb.daemon.commands.routes.address_owners import AddressOwners
+from dnslb.daemon.commands.routes.cname_site_checks import CnameSiteChecks
+from dnslb.daemon.commands.routes.cname_targets import CnameTargets
+from dnslb.daemon.commands.routes.machine_routes import MachineRoutes
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged

@@ -13,8 +13,8 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.text import join_limited, plural
-from dnslb.daemon.commands.affected_records import Record
-from dnslb.daemon.commands.server_comparison import is_failing
+from dnslb.daemon.commands.routes.affected_records import Record
+from dnslb.daemon.commands.routes.server_comparison import is_failing
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from dnslb.daemon.commands.affected_records import values_in_use
+from dnslb.daemon.commands.routes.affected_records import values_in_use
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import is_cname_target
 from dnslb.model.names import plain_name

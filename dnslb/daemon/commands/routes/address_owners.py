@@ -11,14 +11,15 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from dnslb.daemon.commands.affected_records import values_in_use
+from dnslb.daemon.commands.routes.affected_records import values_in_use
 from dnslb.errors import StoreError
 from dnslb.model.state.facts import AddressOwner, Facts, diff_facts
 from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
 from dnslb.ports import StateStore
 
-log = logging.getLogger(__name__)
+# Keep this logger name, although it differs from the module path: JSON logs show it.
+log = logging.getLogger("dnslb.daemon.commands.address_owners")
 
 RETRY_S = 5.0
 PRUNE_INTERVAL_S = 60.0

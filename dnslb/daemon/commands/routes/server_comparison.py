@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
 from dnslb.api.server_names import server_of
-from dnslb.daemon.commands.affected_records import Record
+from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import LoadBalancerView, Status

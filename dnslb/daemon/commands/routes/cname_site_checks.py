@@ -14,7 +14,7 @@ from enum import Enum, auto
 import trio
 
 from dnslb.api.text import join_limited
-from dnslb.daemon.commands.cname_sites import CnameSite, SiteCheck
+from dnslb.daemon.commands.routes.cname_sites import CnameSite, SiteCheck
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import is_cname_target

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator
 import trio
 
 from dnslb.api.server_names import server_list
-from dnslb.daemon.commands.cname_site_checks import Finding, list_names
-from dnslb.daemon.commands.cname_sites import CnameSite, find_cname_sites, is_down
-from dnslb.daemon.commands.machine_routes import MachineRoutes
+from dnslb.daemon.commands.routes.cname_site_checks import Finding, list_names
+from dnslb.daemon.commands.routes.cname_sites import CnameSite, find_cname_sites, is_down
+from dnslb.daemon.commands.routes.machine_routes import MachineRoutes
 from dnslb.model.views.status import Status
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from dnslb.daemon.commands.address_owners import AddressOwners
-from dnslb.daemon.commands.affected_records import name_value_pairs
-from dnslb.daemon.commands.cname_site_checks import CnameSiteChecks
-from dnslb.daemon.commands.cname_sites import CnameSite, find_cname_sites, is_down
-from dnslb.daemon.commands.cname_targets import CnameTargets
+from dnslb.daemon.commands.routes.address_owners import AddressOwners
+from dnslb.daemon.commands.routes.affected_records import name_value_pairs
+from dnslb.daemon.commands.routes.cname_site_checks import CnameSiteChecks
+from dnslb.daemon.commands.routes.cname_sites import CnameSite, find_cname_sites, is_down
+from dnslb.daemon.commands.routes.cname_targets import CnameTargets
 from dnslb.model.cname import is_cname_target
 from dnslb.model.views.removed_addresses import removed_records
 from dnslb.model.views.status import Status

@@ -13,8 +13,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.daemon.commands import propagation_wait as waiting
-from dnslb.daemon.commands.affected_records import (
+from dnslb.daemon.commands.routes.affected_records import (
     Record,
     add_affected_names,
     add_names,
@@ -22,12 +21,13 @@ from dnslb.daemon.commands.affected_records import (
     drains_all_names,
     selects_by_name,
 )
-from dnslb.daemon.commands.cname_site_checks import Findings
-from dnslb.daemon.commands.cname_sites import CnameSite
-from dnslb.daemon.commands.inherited_caches import old_ttl_expiries, with_withdrawals
-from dnslb.daemon.commands.machine_routes import MachineRoutes, Routes
-from dnslb.daemon.commands.steered_caches import steered_records
-from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
+from dnslb.daemon.commands.routes.cname_site_checks import Findings
+from dnslb.daemon.commands.routes.cname_sites import CnameSite
+from dnslb.daemon.commands.routes.machine_routes import MachineRoutes, Routes
+from dnslb.daemon.commands.safe_to_stop import propagation_wait as waiting
+from dnslb.daemon.commands.safe_to_stop.inherited_caches import old_ttl_expiries, with_withdrawals
+from dnslb.daemon.commands.safe_to_stop.steered_caches import steered_records
+from dnslb.daemon.commands.safe_to_stop.wall_clock_steps import WallClockSteps
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from dnslb.daemon.commands.affected_records import Record
+from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.names import plain_name, qualify_name

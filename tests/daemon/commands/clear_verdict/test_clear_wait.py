@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.commands import clear_evidence
+from dnslb.daemon.commands.clear_verdict import clear_evidence
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.errors import WaitInterrupted
 from dnslb.model.balancers.loadbalancer import LoadBalancer
