@@ -24,7 +24,7 @@ from dnslb.daemon.coordinators.carried_overrides import Handover
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus import log, messages
 from dnslb.election.raft.network import handshake, peer_messages
-from dnslb.election.raft.storage import sqlite_store, state_machine
+from dnslb.election.raft.storage import command_codec, sqlite_store, state_machine
 from dnslb.journal.codec import input_codec, line_format
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeRequest
@@ -61,8 +61,8 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "snapshot": sqlite_store.RaftSnapshot,
         "configuration": log.ConfigurationChange,
         "state-machine": state_machine._Snapshot,
-        "command": state_machine._Command,
-        **{f"change.{name}": change_type for name, change_type in state_machine._TYPES.items()},
+        "command": command_codec._Command,
+        **{f"change.{name}": change_type for name, change_type in command_codec._TYPES.items()},
     },
     "members": {
         "greeting": handshake.Greeting,

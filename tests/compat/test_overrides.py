@@ -10,7 +10,7 @@ import pytest
 from dnslb.control.serializers import override_list_entry
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.election import state_codec
-from dnslb.election.raft.storage.state_machine import decode_cmd, encode_cmd
+from dnslb.election.raft.storage.command_codec import decode_cmd, encode_cmd
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides

@@ -7,7 +7,7 @@ import pytest
 from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
-from dnslb.election.raft.storage import state_machine
+from dnslb.election.raft.storage import command_codec, state_machine
 from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
 from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
@@ -132,7 +132,7 @@ def test_active_config_is_stored_and_replicated() -> None:
     saved_state = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
     change = ActivateConfig(active_config)
-    entry_bytes = state_machine.encode_cmd((change,), proposer="n1", now_wall=1.0)
+    entry_bytes = command_codec.encode_cmd((change,), proposer="n1", now_wall=1.0)
     apply_result = state_machine.ReplicatedStateMachine().apply(1, entry_bytes)
     assert apply_result.checkpoint.precedent == active_config
     last_change = sim.commits[-1].changes[0]

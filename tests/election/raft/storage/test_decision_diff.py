@@ -9,8 +9,9 @@ import pytest
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.storage import decision_diff
+from dnslb.election.raft.storage.command_codec import encode_cmd
 from dnslb.election.raft.storage.decision_diff import AGE_TOLERANCE_S, DecisionStep
-from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, encode_cmd
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
