@@ -8,8 +8,10 @@ moved. `schemas` holds the facts that have been published. To add the new ones, 
 
 from __future__ import annotations
 
+import argparse
 import enum
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -199,20 +201,53 @@ def breaking_changes(old_facts: set[str], new_facts: set[str]) -> list[str]:
     return problems
 
 
+def new_values(old_facts: set[str], new_facts: set[str]) -> list[str]:
+    """Return the values and types in ``new_facts`` that code with ``old_facts`` would refuse.
+
+    A new field may have any value, because that code does not read it.
+    """
+    old_fields = {_field_of(fact) for fact in old_facts if ": " in fact}
+    added_values = (fact for fact in new_facts - old_facts if ": " in fact)
+    return sorted(fact for fact in added_values if _field_of(fact) in old_fields)
+
+
+def _field_of(value_fact: str) -> str:
+    """Return the path of the field that has the value, either itself or in a collection."""
+    return re.sub(r"(\[\]|\{key\}|\{value\})+$", "", value_fact.partition(": ")[0])
+
+
 def _parse_position_fact(fact: str) -> tuple[str, str]:
     field_path, _, field = fact.partition(POSITION_SEPARATOR)
     return field_path.rpartition("[")[0], field
 
 
 FORMAT_NAMES = sorted({*TYPES_BY_FORMAT, *JSON_TUPLES_BY_FORMAT})
+NEW_VALUE_ADVICE = (
+    "the previous release cannot read these values, which breaks a rollback; "
+    "store an existing value, and put the new detail in an optional field"
+)
 
-if __name__ == "__main__":
+
+def main(argv: Sequence[str] | None = None) -> None:
+    parser = argparse.ArgumentParser(description="Record the new facts about all formats.")
+    parser.add_argument(
+        "--accept-new-values",
+        action="store_true",
+        help="only for a field that is unreleased, or a value that this release never writes",
+    )
+    options = parser.parse_args(argv)
     DIRECTORY.mkdir(exist_ok=True)
     for name in FORMAT_NAMES:
         old_facts, new_facts = read_published_facts(name), current_facts(name)
         if problems := breaking_changes(old_facts, new_facts):
             raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))
+        if (values := new_values(old_facts, new_facts)) and not options.accept_new_values:
+            raise SystemExit("\n".join([f"{name}: {NEW_VALUE_ADVICE}:", *values]))
         kept_facts = {fact for fact in old_facts if POSITION_SEPARATOR not in fact}
         (DIRECTORY / f"{name}.txt").write_text(
             "".join(f"{f}\n" for f in sorted(kept_facts | new_facts))
         )
+
+
+if __name__ == "__main__":
+    main()
