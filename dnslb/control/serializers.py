@@ -725,7 +725,7 @@ def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
         "sentence": view.sentence,
         "frozen": view.frozen,
         "ttl": view.ttl,
-        "min_published": view.min_published,
+        "min_published": view.config.min_published_count,
     }
     if view.sources:
         fields["sources"] = list(view.sources)

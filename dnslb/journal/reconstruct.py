@@ -252,6 +252,7 @@ class ReconstructedState:
 
         return LoadBalancerView(
             name=line.name,
+            config=lb,
             zone=line.zone,
             state=line.state,
             healthy_count=line.living,
@@ -264,7 +265,6 @@ class ReconstructedState:
             frozen=line.frozen,
             history=tuple(self._decisions_by_lb[line.name]),
             ttl=lb.policy.ttl,
-            min_published=lb.min_published_count,
             build=build_endpoint_views,
             declared_by=lb.declared_by,
         )

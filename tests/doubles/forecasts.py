@@ -56,7 +56,7 @@ def _to_balancer(view: LoadBalancerView) -> LoadBalancer:
     return LoadBalancer(
         view.name,
         tuple(endpoint_view.endpoint for endpoint_view in view.endpoints),
-        Policy(ttl=view.ttl, up_after_s=0.0, min_published=view.min_published),
+        Policy(ttl=view.ttl, up_after_s=0.0, min_published=view.config.min_published_count),
         cordoned=tuple((address, o.node) for address, o in overrides if isinstance(o, Cordon)),
         server_names=tuple(view.server_by_address.items()),
     )

@@ -20,6 +20,7 @@ from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.coordinators.carried_caches import ENTRIES_MAX, with_caches
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import OldTtl, RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
 from dnslb.model.state.facts import Facts
@@ -159,7 +160,7 @@ class WaitRig:
             WWW,
             drained._replace(server_name="web1"),
             other,
-            listed_addresses=(DRAINED_IP, OTHER_IP),
+            config=LoadBalancer(WWW, (drained.endpoint, other.endpoint)),
             owned_ttl=60,
         )
         if is_published:

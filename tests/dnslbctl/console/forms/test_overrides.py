@@ -17,7 +17,7 @@ from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_consol
 from tests.dnslbctl.console.fault_proxy import FaultProxy, fault_proxy
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, PAUSED_STATUS, RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, ep, make_lb_view, make_status
+from tests.doubles.operations import NOW_WALL, ep, make_lb_config, make_lb_view, make_status
 
 pytestmark = pytest.mark.slow
 
@@ -232,7 +232,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await select_endpoint(driver, "api", "192.0.2.10")
         api_lb = BUSY_STATUS.loadbalancers["api.example.org"]
-        strict_lb = replace(api_lb, min_published=3)
+        strict_lb = replace(api_lb, config=make_lb_config(min_published=3))
         daemon.fake_ops.set_status(
             replace(
                 BUSY_STATUS, loadbalancers={**BUSY_STATUS.loadbalancers, api_lb.name: strict_lb}
