@@ -65,9 +65,8 @@ class OutageWaits:
         if self.remaining_s(key):
             self._end_by_key[key] = now
 
-    def to_stored(self) -> Facts:
-        rows = {" ".join(key): OutageWait(end.wall) for key, end in self._end_by_key.items()}
-        return Facts(outage_waits=rows)
+    def to_stored(self) -> dict[str, OutageWait]:
+        return {" ".join(key): OutageWait(end.wall) for key, end in self._end_by_key.items()}
 
     def restore(self, facts: Facts, now: Now) -> None:
         """Continue the waits of an earlier process, and its progress towards them."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 
-from dnslb.daemon.notify.facts_writer import FactsWriter, Propose
+from dnslb.daemon.facts_table import FactsTable
 from dnslb.model.state.facts import EndedDrain, Facts
 from dnslb.model.state.stored_failures import failure_key, split_failure_key
 from dnslb.net.clock import Clock
@@ -16,17 +17,20 @@ log = logging.getLogger(__name__)
 
 
 class EndedDrainStore:
-    """Keeps `Facts.ended_drains` up to date. ``propose`` writes to the instance's own store."""
+    """Keeps the rows of `Facts.ended_drains` up to date in ``table``, which the notifier saves."""
 
-    def __init__(self, propose: Propose, clock: Clock) -> None:
-        self.writer = FactsWriter(propose, log, "the recently ended drains")
+    def __init__(self, clock: Clock) -> None:
+        self.table = FactsTable[EndedDrain](
+            "ended_drains",
+            partial(log.info, "cannot store the recently ended drains for a restart: %s"),
+        )
         self._clock = clock
         self._drains: EndedDrains = {}
 
     def load(self, facts: Facts) -> EndedDrains:
         """Return the drains that an earlier process has stored."""
         now = self._clock.now()
-        self.writer.set_stored(Facts(ended_drains=facts.ended_drains))
+        self.table.load(facts)
         for key, row in facts.ended_drains.items():
             name, address = split_failure_key(key)
             age_s = max(0.0, now.wall - row.ended_wall)
@@ -43,4 +47,4 @@ class EndedDrainStore:
             for name, by_address in self._drains.items()
             for address, ended_mono in by_address.items()
         }
-        self.writer.update(Facts(ended_drains=rows))
+        self.table.update(rows)

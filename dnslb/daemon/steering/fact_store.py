@@ -5,11 +5,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from functools import partial
 
 import trio
 
+from dnslb.daemon.facts_table import FactsTable
 from dnslb.errors import CommandRefused, StoreError
-from dnslb.model.state.facts import Facts, diff_facts
+from dnslb.model.state.facts import Facts
 from dnslb.model.steered_facts import ReplacedRecord, SteeredFacts
 from dnslb.model.steering import SteeringWrite
 from dnslb.net.clock import Clock
@@ -30,19 +32,25 @@ class SteeredFactStore:
         self._store = store
         self._clock = clock
         self._may_store = may_store
-        self._stored_rows: Mapping[str, SteeredFacts] = {}
-        self.rows: Mapping[str, SteeredFacts] = {}
+        self._table = FactsTable[SteeredFacts](
+            "steered_names",
+            partial(log.warning, "cannot store the state of steered names; retrying: %s"),
+        )
         self.configured_names: Collection[str] = ()
-        self._save_lock = trio.Lock()
         self._was_used = trio.Event()
+
+    @property
+    def rows(self) -> Mapping[str, SteeredFacts]:
+        return self._table.rows
 
     def use_stored(self, facts: Facts) -> None:
         """Adopt a state from the store. The leader keeps its unsaved changes."""
         unsaved = {}
         if self._may_store():
-            unsaved = {n: row for n, row in self.rows.items() if row != self._stored_rows.get(n)}
-        self._stored_rows = facts.steered_names
-        self.rows = {**self._stored_rows, **unsaved}
+            stored_rows = self._table.stored_rows
+            unsaved = {n: row for n, row in self.rows.items() if row != stored_rows.get(n)}
+        self._table.load(facts)
+        self._table.rows = {**facts.steered_names, **unsaved}
         if self.rows:
             self._was_used.set()
 
@@ -51,7 +59,7 @@ class SteeredFactStore:
 
     def put(self, name: str, row: SteeredFacts) -> None:
         if self.rows.get(name) != row:
-            self.rows = {**self.rows, name: row}
+            self._table.rows = {**self.rows, name: row}
             self._was_used.set()
 
     async def record_write(self, write: SteeringWrite) -> None:
@@ -66,26 +74,22 @@ class SteeredFactStore:
         )
         self.put(write.name, self.get(write.name).with_replaced(record))
         try:
-            await self._save()
+            await self._table.save(self._store)
         except StoreError as error:
             raise CommandRefused(str(error)) from error
 
     async def run(self) -> None:
         """Save changes and remove obsolete rows, until cancelled."""
         await self._was_used.wait()
-        has_failed = False
-        while True:
-            if self._may_store():
-                self._prune()
-                try:
-                    await self._save()
-                except StoreError as error:
-                    if not has_failed:
-                        log.warning("cannot store the state of steered names; retrying: %s", error)
-                    has_failed = True
-                else:
-                    has_failed = False
-            await trio.sleep(SAVE_INTERVAL_S)
+        if self._may_store():
+            self._prune()
+        await self._table.run(
+            self._store,
+            retry_s=SAVE_INTERVAL_S,
+            may_store=self._may_store,
+            prune=self._prune,
+            get_interval_s=lambda: SAVE_INTERVAL_S,
+        )
 
     def _prune(self) -> None:
         now_wall = self._clock.now().wall
@@ -95,11 +99,4 @@ class SteeredFactStore:
             if cached or name in self.configured_names:
                 rows[name] = replace(row, replaced=cached)
         if rows != self.rows:
-            self.rows = rows
-
-    async def _save(self) -> None:
-        async with self._save_lock:
-            stored = Facts(steered_names=self._stored_rows)
-            if change := diff_facts(stored, Facts(steered_names=self.rows)):
-                state = await self._store.propose((change,))
-                self._stored_rows = state.facts.steered_names
+            self._table.rows = rows

@@ -8,12 +8,11 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Mapping
-
-import trio
+from functools import partial
 
 from dnslb.daemon.commands.routes.affected_records import values_in_use
-from dnslb.errors import StoreError
-from dnslb.model.state.facts import AddressOwner, Facts, diff_facts
+from dnslb.daemon.facts_table import FactsTable
+from dnslb.model.state.facts import AddressOwner, Facts
 from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
 from dnslb.ports import StateStore
@@ -31,65 +30,57 @@ class AddressOwners:
     def __init__(self, configured: Mapping[str, str]) -> None:
         self.configured = configured
         """The server of each address in ``[servers]``, even if no load balancer lists it."""
-        self.last = dict(configured)
-        """The same, and the last server of each removed address that clients may still get."""
-        self._stored_rows: Mapping[str, AddressOwner] = {}
-        self._save_requested = trio.Event()
+        self._table = FactsTable[AddressOwner](
+            "address_owners",
+            partial(log.warning, "cannot store the servers' addresses; retrying: %s"),
+        )
+        self._set_last(configured)
+
+    @property
+    def last(self) -> Mapping[str, str]:
+        """`configured`, and the last server of each removed address that clients may still get."""
+        return self._last
+
+    def _set_last(self, owners: Mapping[str, str]) -> None:
+        self._last = owners
+        self._table.rows = {address: AddressOwner(server) for address, server in owners.items()}
 
     def reconfigure(self, configured: Mapping[str, str]) -> None:
         self.configured = configured
-        self.last = _updated(self.last, configured)
+        self._set_last(_updated(self.last, configured))
         self.request_save()
 
     def use_stored(self, facts: Facts) -> None:
         """Adopt a state from the store, and keep the owners that have not been saved yet."""
-        if facts.address_owners == self._stored_rows:
+        if facts.address_owners == self._table.stored_rows:
             return
-        unsaved = {a: server for a, server in self.last.items() if a not in self._stored_rows}
-        self._stored_rows = facts.address_owners
-        stored = {address: row.server for address, row in self._stored_rows.items()}
-        self.last = unsaved | _updated(stored, self.configured)
+        unsaved = {a: server for a, server in self.last.items() if a not in self._table.stored_rows}
+        self._table.load(facts)
+        stored = {address: row.server for address, row in self._table.stored_rows.items()}
+        self._set_last(unsaved | _updated(stored, self.configured))
         self.request_save()
 
     def request_save(self) -> None:
         """Wake `run`, for example because this instance has become the leader."""
-        self._save_requested.set()
+        self._table.request_save()
 
     async def run(
         self, store: StateStore, status: Watchable[Status], may_store: Callable[[], bool]
     ) -> None:
         """Save changes and drop obsolete rows while ``may_store`` allows it, until cancelled."""
-        has_failed = False
-        while True:
-            self._save_requested = trio.Event()
-            wait_s = PRUNE_INTERVAL_S if self.last != self.configured else math.inf
-            try:
-                if may_store():
-                    await self._save(store)
-            except StoreError as error:
-                if not has_failed:
-                    log.warning("cannot store the servers' addresses; retrying: %s", error)
-                has_failed = True
-                wait_s = RETRY_S
-            else:
-                has_failed = False
-            with trio.move_on_after(wait_s) as timer:
-                await self._save_requested.wait()
-            # Right after a reload or an election, the status does not reflect it yet.
-            if timer.cancelled_caught and may_store():
-                self._prune(status.value)
+        await self._table.run(
+            store,
+            retry_s=RETRY_S,
+            may_store=may_store,
+            # Pruning must wait: right after a reload or an election, the status is outdated.
+            prune=lambda: self._prune(status.value),
+            get_interval_s=lambda: PRUNE_INTERVAL_S if self.last != self.configured else math.inf,
+        )
 
     def _prune(self, status: Status) -> None:
         if all(lb.published is not None for lb in status.loadbalancers.values()):
             needed = values_in_use(status).union(self.configured)
-            self.last = {a: server for a, server in self.last.items() if a in needed}
-
-    async def _save(self, store: StateStore) -> None:
-        rows = {address: AddressOwner(server) for address, server in self.last.items()}
-        stored = Facts(address_owners=self._stored_rows)
-        if change := diff_facts(stored, Facts(address_owners=rows)):
-            state = await store.propose((change,))
-            self._stored_rows = state.facts.address_owners
+            self._set_last({a: server for a, server in self.last.items() if a in needed})
 
 
 def _updated(owners: Mapping[str, str], configured: Mapping[str, str]) -> dict[str, str]:
