@@ -23,7 +23,8 @@ def golden_digests(release: str) -> object:
 
 
 @pytest.mark.parametrize(
-    "release", ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"]
+    "release",
+    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
 )
 def test_digests_equal_those_of_the_release(release: str) -> None:
     assert compute_digests(release) == golden_digests(release)
