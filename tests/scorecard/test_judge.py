@@ -95,3 +95,31 @@ def test_everything_must_return_to_normal():
     assert judge(right._replace(remaining_alerts=("degraded",))) == ("not-normal",)
     assert judge(right._replace(messages=right.messages[:1])) == ("not-normal",)
     assert judge(right._replace(writes=right.writes[:1])) == ("missed-page", "not-normal")
+
+
+@pytest.mark.parametrize(
+    ("spans", "subject", "fault"),
+    [
+        ([(150, 200)], "s1", "missed-page"),
+        ([(10, 11)], "s1", "missed-page"),
+        ([(10, 200)], "extra", "missed-page"),
+        ([(10, 30), (50, 200)], "s1", "several-pages"),
+    ],
+)
+def test_page_must_be_open_during_the_outage_and_concern_it(spans, subject, fault):
+    messages = [
+        Message(at, "1", state, "critical", f"outage ({subject}.example.org)")
+        for span in spans
+        for at, state in zip(span, ("firing", "resolved"), strict=True)
+    ]
+    assert fault in judge(observe("two/ipv4/1/shared-120")._replace(messages=messages))
+
+
+def test_brief_withdrawal_does_not_restart_the_time():
+    observation = observe("two/ipv4/1/silent", [WEB2], 50)
+    observation.writes[:0] = [Write(25, "s1", (WEB2,)), Write(26, "s1", (WEB1, WEB2))]
+    assert judge(observation) == ("wrong-answer",)
+
+
+def test_foreign_address_is_wrong_even_in_an_outage():
+    assert "wrong-answer" in judge(observe("two/ipv4/1/shared-120", ["203.0.113.9"], until=59))
