@@ -45,3 +45,9 @@ def test_second_check_without_priority_gets_one_warning(loader, endpoints, text)
 )
 def test_effective_standby_or_last_resort_gets_no_warning(loader, endpoints):
     assert standby_warnings(loader, endpoints) == []
+
+
+def test_each_affected_name_gets_its_warning(loader):
+    lines = "".join(f'"{label}.example.org" = [{PAIR}, "tcp://{{web}}:443"]\n' for label in "abc")
+    warnings = loader.warnings(f"{SERVERS}\n[lb]\n{lines}")
+    assert len([warning for warning in warnings if "is not a standby" in warning]) == 3
