@@ -65,7 +65,9 @@ def describe_return(returns: Sequence[Move], status: Status, family_note: str = 
     views = status.loadbalancers
     text = f"up again{family_note}"
     if published := [m for m in returns if m.address in (views[m.name].published or ())]:
-        text = f"back{family_note} in {describe_names(_names(published))}"
+        # A name that has gone down since keeps the address only as a last resort.
+        serving = [m for m in published if m.address not in views[m.name].down_since]
+        text = f"back{family_note} in {describe_names(_names(serving or published))}"
     if cause := describe_cause(returns):
         text += f" after a failure{cause}"
     return text if published else f"{text}, but not in DNS"
