@@ -16,20 +16,24 @@ again with a majority against the address, or after `FIRST_CHECKS_S` without any
 
 An address whose withdrawal is still stored (`safety.md` 4.9) has completed `down-after`. For any
 other address that is not in DNS, a new process starts `down-after` again.
+
+During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from dnslb.decide.health.recoveries import Recoveries
+from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
-from dnslb.model.votes.health import DOWN, UP
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 FIRST_CHECKS_S = 5.0
 """How long unknown health is normal for new checks, whatever is remembered about an address."""
@@ -60,6 +64,8 @@ class FailureClock:
     interruptions: frozenset[Interruption] = frozenset()
     origin: StoredFailure | None = None
     """The stored row from which this process took over the failure."""
+    failed_checks: set[Monitor] = field(default_factory=set)
+    """The checks that this process has seen a majority vote down during the failure."""
 
     @property
     def is_continued(self) -> bool:
@@ -177,6 +183,7 @@ class FailureClocks:
                 self._resume(clocks[address], now)
             elif address in clocks:
                 clocks[address].pause("anchors" if state == DOWN else "unknown", now)
+        _note_failed_checks(clocks, endpoints, cast_states)
         due_mono = self._count_remembered(lb.name, cast, stored, grace_ends, now)
         if not clocks:
             self._forget(lb.name)
@@ -295,6 +302,14 @@ def _confirm(
     return clock
 
 
+def _note_failed_checks(
+    clocks: Mapping[str, FailureClock], endpoints: Sequence[Endpoint], states: Sequence[int]
+) -> None:
+    for endpoint, state in zip(endpoints, states, strict=True):
+        if state == DOWN and endpoint.address in clocks:
+            clocks[endpoint.address].failed_checks.add(endpoint.monitor)
+
+
 def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
     if stored is None:
         return FailureClock(now.mono, now.wall)
@@ -311,6 +326,31 @@ def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
 def failing_since(clocks: Mapping[str, FailureClock]) -> dict[str, float]:
     """Return the wall-clock time of each failure that a majority still confirms."""
     return {a: clock.since_wall for a, clock in clocks.items() if clock.counting_mono is not None}
+
+
+def states_for_clocks(
+    lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally, clocks: Mapping[str, FailureClock]
+) -> bytes:
+    """Return the states of a name's endpoints, and then the removed ones, for `observe`.
+
+    Once a majority passes every check that has failed, the address's other checks count as up if
+    they pass for the few agents that have them. Otherwise no failure could end during a rollout.
+    """
+    states = bytes(map(votes.states.__getitem__, indexes))
+    if not clocks or UNKNOWN not in states:
+        return states
+    checks = list(zip((*lb.endpoints, *lb.removed), indexes, states, strict=True))
+    up_checks = {endpoint.monitor for endpoint, _, state in checks if state == UP}
+    recovered_addrs = {
+        address
+        for address, clock in clocks.items()
+        # A stored failure does not say which checks have failed.
+        if clock.origin is None and clock.failed_checks <= up_checks
+    }
+    return bytes(
+        UP if endpoint.address in recovered_addrs and votes.is_passing(index) else state
+        for endpoint, index, state in checks
+    )
 
 
 def address_states(endpoints: Sequence[Endpoint], states: Sequence[int]) -> dict[str, int]:

@@ -13,7 +13,6 @@ from dnslb.decide.watchdog.evidence import WatchedName
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.grouping import group_pairs
 from dnslb.model.views.ipv4_loss import only_ipv4
-from dnslb.model.votes.health import UP
 
 
 def only_awaits_rollout(name: WatchedName) -> bool:
@@ -40,17 +39,10 @@ def _may_have_failed(
     name: WatchedName, address: str, indexes: Sequence[int], tally: VoteTally
 ) -> bool:
     """Return whether a published address has worked before, and is not seen to work now."""
-    results = [_is_passing(tally, index) for index in indexes]
+    results = [tally.is_passing(index) for index in indexes]
     if address not in name.lb.auto_checks.never_passed:
         return not all(results)
     # An address that dnslb has published passed another check, before its name was changed to
     # auto-detection. Detection tries both https and http, and one of them is enough.
     is_owned = address in (name.scan.store.owned_addresses(name.lb.name) or ())
     return is_owned and not any(results)
-
-
-def _is_passing(tally: VoteTally, index: int) -> bool:
-    """Return whether a check is up by a majority or, if too few agents have it, by their votes."""
-    if tally.awaits_rollout(index):
-        return bool(tally.ups[index]) and not tally.downs[index]
-    return tally.states[index] == UP
