@@ -153,6 +153,10 @@ class _Candidates:
             error = (alert.facts or NO_FACTS).provider_error
             quoted = (text for text in (error, *self._searched_errors) if text in error)
             yield from (self._by_error[text] for text in quoted if text in self._by_error)
+        elif self._entry.id == Kind.CONFIG_DIFFERS:
+            # Most differences leave a name's checks alone, so its alert must name this cause.
+            if AlertKey(Kind.CONFIG_DIFFERS, "") in (alert.facts or NO_FACTS).causes:
+                yield from self._by_subject.values()
         elif scope == "zone":
             for cause in self._about((zone,), provider):
                 if (alert.severity, cause.severity) != ("critical", "warning"):
