@@ -104,3 +104,22 @@ async def test_late_warning_is_no_duplicate_of_the_incidents_earlier_warning(aut
     assert received(member, "chat") == [WARNING, WARNING, RESOLUTION]
     messages = member.inboxes["chat"].messages
     assert len({message.id for message in messages}) == len(messages)
+
+
+@pytest.mark.parametrize(("is_still_broken", "expected"), [(False, []), (True, ["firing"])])
+async def test_receiver_of_a_held_back_page_is_reported_only_if_it_fails_again(
+    autojump_clock, is_still_broken, expected
+):
+    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+        await lose_uplink(member, 42, ("pager",))
+        member.inboxes["pager"].is_broken = is_still_broken
+        await trio.sleep(130)
+    assert member.inboxes["chat"].states("notify-failed") == expected
+
+
+async def test_held_back_page_does_not_resolve_its_receivers_failure(autojump_clock):
+    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+        await lose_uplink(member, 120, ("pager",))
+        member.inboxes["pager"].is_broken = True
+        await trio.sleep(200)
+    assert member.inboxes["chat"].states("notify-failed") == ["firing"]
