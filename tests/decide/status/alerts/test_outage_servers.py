@@ -47,6 +47,19 @@ def test_totals_include_the_failures_of_other_outages() -> None:
         assert "endpoints" not in alert.sentence
 
 
+def test_totals_omit_replicas_while_their_name_has_enough_addresses() -> None:
+    primary, replica = "198.51.100.1", "198.51.100.2"
+    websites = (make_balancer(f"n{index}.example.org", *SERVERS) for index in range(6))
+    sim = harness.start(make_balancer("db.example.org", primary, replica, enough=1), *websites)
+    sim.vote_all({replica: "down"})
+    sim.wait(70)
+    for address, count in ((FIRST, 1), (primary, 3)):
+        sim.vote_all({address: "down"})
+        sim.wait(70)
+        (alert,) = (alert for alert in outages(sim) if alert.subject == FIRST)
+        assert alert.sentence.startswith(f"{count} of 5 servers ")
+
+
 @pytest.mark.slow
 def test_next_step_lists_at_most_five_ids() -> None:
     (alert,) = outages(shared_servers_sim(5, FIRST))
