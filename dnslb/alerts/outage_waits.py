@@ -1,7 +1,8 @@
 """Delays the page for a name's first outage, so that one restart pages nobody. No I/O.
 
 When an outage has lasted for the usual hold-down, its page waits for another `EXTRA_WAIT_S`. Each
-name and kind gets that once in six hours, because repeated short outages must still page.
+name and kind gets that once in six hours, because repeated short outages must still page. A held
+withdrawal in that name waits equally long, or it would page for the same outage.
 
 The wait ends at a fixed time, which an instance keeps in its own store. Followers track it too, so
 neither a restart nor a leader change renews it.
@@ -36,6 +37,8 @@ class OutageWaits:
         self._hold_down = HoldDownTracker()
         self._end_by_key: dict[AlertKey, Now] = {}
         self._updated_mono = 0.0
+        # For each held withdrawal, how much longer its name's outage waits.
+        self._remaining_s_by_hold: dict[AlertKey, float] = {}
 
     def update(self, problems: Mapping[AlertKey, Problem], now: Now) -> None:
         """Start the waits that are due. Call this with all problems, before the logs see them."""
@@ -50,6 +53,17 @@ class OutageWaits:
                 # Processes that lose their state would otherwise each wait for the same outage.
                 may_have_waited = problems[key].has_unknown_start and not self._keeps_state()
                 self._end_by_key[key] = now if may_have_waited else now.advanced_by(EXTRA_WAIT_S)
+        self._remaining_s_by_hold = {
+            key: max(self._outage_wait_s(AlertKey(k, hold.name), problems) for k in _OUTAGE_KINDS)
+            for key, hold in problems.items()
+            if key.kind == Kind.HELD_WITHDRAWAL
+        }
+
+    def _outage_wait_s(self, key: AlertKey, problems: Mapping[AlertKey, Problem]) -> float:
+        """Return the rest of an outage's wait, or all of it if the wait is about to begin."""
+        if key in problems and self._is_first_outage(key, problems[key]):
+            return EXTRA_WAIT_S
+        return self.remaining_s(key)
 
     def _is_first_outage(self, key: AlertKey, problem: Problem) -> bool:
         is_outage = key.kind in _OUTAGE_KINDS and problem.severity == "critical"
@@ -57,6 +71,8 @@ class OutageWaits:
 
     def remaining_s(self, key: AlertKey) -> float:
         """Return how much longer a problem's page waits, as of the last update."""
+        if key in self._remaining_s_by_hold:
+            return self._remaining_s_by_hold[key]
         end = self._end_by_key.get(key)
         return 0.0 if end is None else max(end.mono - self._updated_mono, 0.0)
 

@@ -15,13 +15,14 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 SERVERS = [f"192.0.2.{n}" for n in range(1, 5)]
+FALLBACK = "192.0.2.9"
 
 
 class Installation:
     """Six names on four servers, with the default guard."""
 
-    def __init__(self, first_vote: str = "up") -> None:
-        balancers = (make_balancer(f"s{n}.example.org", *SERVERS) for n in range(6))
+    def __init__(self, first_vote: str = "up", **policy: object) -> None:
+        balancers = (make_balancer(f"s{n}.example.org", *SERVERS, **policy) for n in range(6))
         self.sim = ControllerSim(settings(*balancers, guard=GuardSettings()), ("example.org",))
         self.sim.start()
         self.recipient = SOLE_RECIPIENT
@@ -67,6 +68,36 @@ def test_database_restart_pages_only_the_second_time():
         assert len(installation.run(20)) == page_count
         installation.sim.vote_all("up")
         assert installation.run(50) == []
+
+
+def start_outage_with_hold(installation: Installation, held_s: int) -> None:
+    """Fail all servers, the last one after the others' withdrawal was held for ``held_s``."""
+    installation.sim.vote_all(dict.fromkeys(SERVERS[1:], "down"))
+    assert installation.run(held_s) == []
+    installation.sim.vote_all("down")
+    assert installation.run(2) == []
+    assert {"all-down", "held-withdrawal"} <= set(installation.sim.alert_kinds())
+
+
+@pytest.mark.parametrize("held_s", [0, 5])
+def test_short_outage_with_a_hold_pages_only_the_second_time(held_s):
+    installation = Installation(when_all_down="fallback", fallback=(FALLBACK,))
+    start_outage_with_hold(installation, held_s)
+    assert installation.run(16) == []
+    installation.sim.vote_all("up")
+    assert installation.run(70) == []
+    start_outage_with_hold(installation, held_s)
+    assert len(installation.run(9)) == 1
+
+
+@pytest.mark.parametrize("later_vote", ["down", "up"])
+def test_hold_pages_when_the_outages_wait_is_over(later_vote):
+    installation = Installation(when_all_down="fallback", fallback=(FALLBACK,))
+    start_outage_with_hold(installation, 5)
+    assert installation.run(12) == []
+    installation.sim.vote_all({SERVERS[0]: later_vote})
+    (page,) = installation.run(17)
+    assert "dnslbctl approve" in page.alerts[0].next
 
 
 @pytest.mark.parametrize(("keeps_state", "wait_s"), [(False, 10), (True, 25)])

@@ -62,6 +62,8 @@ class _UnpagedAlert:
     linked_alert: LinkedAlert
     first_seen: float
     last_seen: float
+    shared_wait_end: float = LONG_AGO
+    """For a held withdrawal, the end of the longer wait of its name's first outage."""
 
 
 class PageOracle:
@@ -299,11 +301,13 @@ class PageOracle:
             unpaged.last_seen = now
             if now - unpaged.first_seen > HOLD_DOWN_S and linked.alert["subject"] != "more":
                 self._wait_end_by_key.setdefault(key_of(linked.alert), now + FIRST_OUTAGE_WAIT_S)
+        self._share_outage_waits()
         self._drop_paged_alerts()
         for identity, unpaged in list(self._unpaged_alerts.items()):
             has_ended = unpaged.last_seen < now
             key, _ = identity
             counts_from = unpaged.first_seen + self._outage_wait_s(key, unpaged.first_seen)
+            counts_from = max(counts_from, unpaged.shared_wait_end)
             deadline = max(counts_from, self._receiver_faulty_at) + PAGE_DEADLINE_S
             if has_ended and unpaged.first_seen <= self._retry_deadline:
                 deadline = max(deadline, self._late_page_deadline)
@@ -315,6 +319,19 @@ class PageOracle:
                 text = f"{alert['kind']}: {alert['sentence']} (open pages: {titles})"
                 waited_s = now - unpaged.first_seen
                 raise Violation("silent", f"no page after {waited_s:.0f} s for {text}")
+
+    def _share_outage_waits(self) -> None:
+        """Let each held withdrawal wait as long as the first outage of its name."""
+        wait_end_by_name = {
+            key[1]: outage.first_seen + wait_s
+            for (key, _), outage in self._unpaged_alerts.items()
+            if (wait_s := self._outage_wait_s(key, outage.first_seen))
+        }
+        for ((kind, _), _), hold in self._unpaged_alerts.items():
+            if kind == "held-withdrawal" and hold.shared_wait_end == LONG_AGO:
+                copies = self._alert_oracle.copies_of(hold.linked_alert.alert)
+                ends = (wait_end_by_name.get(copy.key, LONG_AGO) for copy in copies)
+                hold.shared_wait_end = max(ends, default=LONG_AGO)
 
     def _outage_wait_s(self, key: AlertKey, began_at: float) -> float:
         """Return how much longer than other alerts this one may wait."""
