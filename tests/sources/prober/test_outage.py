@@ -197,6 +197,23 @@ def test_site_that_fails_on_all_ipv6_addresses_is_checked_over_ipv4() -> None:
     assert sim.run(2).reported(ipv4_pages + ipv6_pages) == {DOWN}
 
 
+@pytest.mark.parametrize("gap_s", [2, 9])
+def test_ipv4_failure_soon_after_ipv6_is_seen_before_aaaa_would_be_deleted(gap_s: int) -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv6_pages)
+    sim.recheck(ipv6_pages)
+    assert sim.run(gap_s).reported(ipv4_pages) == {UP}
+    sim.fail(ipv4_pages)
+    assert sim.run(13 - gap_s).reported(ipv4_pages) == {DOWN}
+
+
+def test_loss_of_ipv6_costs_two_checks_of_each_ipv4_page() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv6_pages)
+    sim.recheck(ipv6_pages)
+    assert sim.run(30).request_count(ipv4_pages) == 2 * len(ipv4_pages)
+
+
 def test_site_that_keeps_an_ipv6_address_gets_no_extra_ipv4_checks() -> None:
     sim, ipv4_pages, ipv6_pages = dual_stack_site()
     sim.fail(ipv6_pages[:1])
