@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dnslb.api.text import join_limited, plural
+from dnslb.api.text import join_limited, join_words, plural
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.votes.health import UNKNOWN
@@ -17,8 +17,11 @@ def describe_unable_agents(votes: VoteTally, index: int, check_text: str = "this
     if votes.states[index] != UNKNOWN:
         return ""
     if votes.awaits_rollout(index):
-        name_list = _join_agents(votes.details.lacking_agents(index))
-        return f"the configuration of {name_list} does not have {check_text}"
+        names = sorted(votes.details.lacking_agents(index))
+        if len(names) == 1:
+            return f"the configuration of {names[0]} does not have {check_text}"
+        name_list = join_words(names) if len(names) <= _AGENTS_SHOWN_MAX else _join_agents(names)
+        return f"the configurations of {name_list} do not have {check_text}"
     names = votes.details.unable_agents(index)
     if not names or 2 * len(names) < votes.agent_count:
         return ""

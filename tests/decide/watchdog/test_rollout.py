@@ -67,7 +67,7 @@ def test_name_whose_records_work_only_warns(votes: dict[str, str]):
     sim.wait(120)
     assert critical_kinds(sim) == set()
     (alert,) = (alert for alert in sim.status.attention if alert.kind == "unknown")
-    assert "the configuration of a2, a3 does not have the check tcp://" in alert.sentence
+    assert "the configurations of a2 and a3 do not have the check tcp://" in alert.sentence
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_published_address_without_an_up_vote_pages_and_stays(
     sim = during_rollout(settings_of(addresses))
     sim.wait(30)
     sim.vote(LEADER, votes)
-    assert "the configuration of a2, a3 does not have" in assert_pages_after_a_minute(sim)
+    assert "the configurations of a2 and a3 do not have" in assert_pages_after_a_minute(sim)
     assert published(sim) == addresses
 
 
