@@ -244,8 +244,8 @@ class UpstreamSession:
         """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
         cache = self._index_cache
         if cache is None or cache[0] is not report.monitors or cache[1] is not check_list.monitors:
-            index_by_monitor = report.monitors.index_of
-            indices = [index_by_monitor.get(monitor) for monitor in check_list.monitors.monitors]
+            fetched = check_list.monitors
+            indices = [fetched.find_in(report.monitors, monitor) for monitor in fetched.monitors]
             cache = self._index_cache = (report.monitors, check_list.monitors, indices)
         return cache[2]
 

@@ -564,7 +564,8 @@ class VoteLookup:
             return None, "no report yet"
         report_index = monitor_index
         if report_index is not None and report.monitors is not self._monitors:
-            report_index = report.monitors.index_of.get(self._monitors.monitors[report_index])
+            monitor = self._monitors.monitors[report_index]
+            report_index = self._monitors.find_in(report.monitors, monitor)
         if report_index is None:
             return None, "not checked yet"
         vote = report.votes[report_index]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from functools import cached_property
 from itertools import compress, count
-from operator import is_not
+from operator import attrgetter, is_not
 
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
@@ -16,6 +16,7 @@ from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 
 NEIGHBOURS_MAX = 20
+_without_interval = attrgetter(*(f.name for f in fields(Monitor) if f.name != "interval_s"))
 
 
 class _NamesByAddress:
@@ -170,6 +171,31 @@ class MonitorList:
     def index_of(self) -> dict[Monitor, int]:
         return {monitor: i for i, monitor in enumerate(self.monitors)}
 
+    @cached_property
+    def _interval_indexes_by_check(self) -> dict[object, dict[float, int]]:
+        """For each check apart from its interval: the index of its monitor at each interval."""
+        indexes: dict[object, dict[float, int]] = {}
+        for index, monitor in enumerate(self.monitors):
+            indexes.setdefault(_without_interval(monitor), {})[monitor.interval_s] = index
+        return indexes
+
+    def find_in(self, other: MonitorList, monitor: Monitor) -> int | None:
+        """Return the index in ``other`` of one of our monitors, or None if it lacks that check.
+
+        A check whose interval has changed is still the same check, and keeps its votes. Adding one
+        name can change the interval of all page checks. No two monitors get the same index.
+        """
+        if (index := other.index_of.get(monitor)) is not None:
+            return index
+        check = _without_interval(monitor)
+        if (theirs := other._interval_indexes_by_check.get(check)) is None:
+            return None
+        own = self._interval_indexes_by_check[check]
+        unmatched_intervals_s = [interval_s for interval_s in own if interval_s not in theirs]
+        unmatched_indexes = [i for interval_s, i in theirs.items() if interval_s not in own]
+        index_by_interval = dict(zip(unmatched_intervals_s, unmatched_indexes, strict=False))
+        return index_by_interval.get(monitor.interval_s)
+
     def indexes_in(self, other: MonitorList) -> list[int]:
         """Return the index of each monitor in ``other``, or its length for one that it lacks."""
         # A change usually leaves both ends of the list alone, and those need no lookups.
@@ -177,7 +203,8 @@ class MonitorList:
         length_max = min(len(own), len(theirs))
         head = _shared_length(own, theirs, length_max)
         tail = _shared_length(reversed(own), reversed(theirs), length_max - head)
-        middle = (other.index_of.get(m, len(theirs)) for m in own[head : len(own) - tail])
+        found = (self.find_in(other, monitor) for monitor in own[head : len(own) - tail])
+        middle = (len(theirs) if index is None else index for index in found)
         return [*range(head), *middle, *range(len(theirs) - tail, len(theirs))]
 
     @cached_property

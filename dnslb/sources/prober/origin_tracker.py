@@ -77,6 +77,11 @@ class OriginTracker:
         self._notes_cache = None
         return True
 
+    def replace_monitor(self, monitor: Monitor, successor: Monitor) -> None:
+        """Keep the history of a check whose interval has changed."""
+        if monitor in self._histories:
+            self._histories[successor] = self._histories.pop(monitor)
+
     def origins_by_index(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
         """Return what seems to answer each check (such as a cache), by index in ``monitors``, and
         forget all other monitors.

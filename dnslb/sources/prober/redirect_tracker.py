@@ -26,6 +26,12 @@ class RedirectTracker:
         self._indexes_cache = None
         return True
 
+    def replace_monitor(self, monitor: Monitor, successor: Monitor) -> None:
+        """Keep the redirect of a check whose interval has changed."""
+        if monitor in self._redirected:
+            self._redirected.remove(monitor)
+            self._redirected.add(successor)
+
     def indexes_in(self, monitors: MonitorList) -> frozenset[int]:
         """Return the indexes of the redirected checks, and forget those that are not listed."""
         if self._indexes_cache is None or self._indexes_cache[0] is not monitors:

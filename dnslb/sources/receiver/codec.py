@@ -222,9 +222,10 @@ class WireMonitors:
     """A monitor list encoded in both wire formats, with indexes for matching statuses to it.
 
     Building it costs about 30 µs per monitor, so it is reused until the list changes.
+    ``previous`` is the list that this one replaces, which agents use until their next fetch.
     """
 
-    def __init__(self, monitors: MonitorList) -> None:
+    def __init__(self, monitors: MonitorList, previous: WireMonitors | None = None) -> None:
         self.monitors = monitors
         # The legacy list omits monitors that Go agents cannot parse or would check differently.
         slots = [i for i in monitors.slots if monitors.monitors[i].is_go_compatible]
@@ -241,7 +242,8 @@ class WireMonitors:
         self._has_unique_addresses = len(self._indexes_by_address) == len(slots)
         """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = list(monitors.ids)
-        self._index_by_id = monitors.index_by_id
+        self._index_by_former_id = previous._replaced_ids(monitors) if previous else {}
+        self._index_by_id = monitors.index_by_id | self._index_by_former_id
         self.legacy_body = _encode([monitor.go_agent_url for monitor in legacy_monitors])
         # exec checks are never sent: remote agents do not run commands.
         rich_entries = [(i, m) for i, m in enumerate(monitors.monitors) if m.protocol != EXEC]
@@ -256,6 +258,20 @@ class WireMonitors:
         self._omission_reasons = dict.fromkeys(omitted_indexes, UNSUPPORTED_REASON)
         self.omitted_urls = tuple(monitors.monitors[i].url for i in omitted_indexes)
         """The URLs of the monitors that the legacy list omits."""
+
+    def _replaced_ids(self, new_monitors: MonitorList) -> dict[str, int]:
+        """Return the new index for each of our ids whose check continues under another id."""
+        new_indexes = {
+            id_: self.monitors.find_in(new_monitors, self.monitors.monitors[index])
+            for id_, index in self._index_by_id.items()
+            if id_ not in new_monitors.index_by_id
+        }
+        return {id_: index for id_, index in new_indexes.items() if index is not None}
+
+    def former_ids(self, monitors: Iterable[Monitor]) -> list[str]:
+        """Return the ids that these monitors had before their intervals changed."""
+        indexes = {self.monitors.index_of.get(monitor) for monitor in monitors}
+        return [id_ for id_, index in self._index_by_former_id.items() if index in indexes]
 
     @property
     def is_legacy_list_empty(self) -> bool:

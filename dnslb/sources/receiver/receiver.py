@@ -329,7 +329,7 @@ class HealthdReceiver:
 
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
-        monitor_ids = [monitor.id for monitor in monitors]
+        monitor_ids = self._ids_known_to_agents(list(monitors))
         now = self._clock.now()
         for name, handler in self._handlers_by_agent.items():
             if name != seen_by:
@@ -337,10 +337,18 @@ class HealthdReceiver:
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
-        recheck_ids = [RECHECK_PREFIX + monitor.id for monitor in monitors]
+        recheck_ids = [RECHECK_PREFIX + id_ for id_ in self._ids_known_to_agents(list(monitors))]
         now = self._clock.now()
         for handler in self._handlers_by_agent.values():
             handler.recheck_queue.add(recheck_ids, now.mono)
+
+    def _ids_known_to_agents(self, monitors: Collection[Monitor]) -> list[str]:
+        """Return the monitors' ids, and their former ones while agents may have an older list."""
+        ids = [monitor.id for monitor in monitors]
+        changed_mono = self._encoded_at_mono
+        if changed_mono is not None and self._clock.now().mono < changed_mono + LIST_PROPAGATION_S:
+            ids += self._wire_monitors.former_ids(monitors)
+        return ids
 
     def request_reports(self) -> None:
         """Ask all agents to post their votes now, instead of at their next keep-alive."""
@@ -400,7 +408,7 @@ class HealthdReceiver:
         if self._encoded_at_mono is not None and monitors == self._wire_monitors.monitors:
             return
         # Encode in a thread, because ten thousand monitors would stall the event loop.
-        wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors)
+        wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors, self._wire_monitors)
         self._wire_monitors, self._encoded_at_mono = wire_monitors, self._clock.now().mono
 
     def _can_trust_positions(self, fetched_monitors: WireMonitors | None) -> bool:

@@ -46,3 +46,15 @@ def test_index_covers_shared_and_removed_endpoints_and_anchors():
         ("a.example.org",),
         (),
     )
+
+
+@pytest.mark.parametrize(
+    ("old_intervals_s", "new_intervals_s", "expected"),
+    [((10,), (20,), [0]), ((10,), (1, 10), [1, 0]), ((1, 10), (20, 40, 1), [1, 2, 0])],
+)
+def test_check_with_a_new_interval_succeeds_only_one_that_was_removed(
+    old_intervals_s, new_intervals_s, expected
+):
+    old = MonitorList(tuple(replace(MONITORS[0], interval_s=s) for s in old_intervals_s))
+    new = MonitorList(tuple(replace(MONITORS[0], interval_s=s) for s in new_intervals_s))
+    assert new.indexes_in(old) == expected

@@ -22,6 +22,7 @@ from dnslb.sources.receiver.codec import (
     MONITORS_MEDIA_TYPE,
     RECHECK_HEADER,
     RECHECK_MEDIA_TYPE,
+    RECHECK_PREFIX,
     RECHECKS_MAX,
     REPORT_REQUEST_ENTRY,
 )
@@ -247,6 +248,24 @@ async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
         await client.get("")
         await client.post("", json=[status(TCP_MONITOR, True), status(HTTP_MONITOR, False)])
         assert receiver_harness.reports[-1].votes == bytes([UP, DOWN])
+
+
+async def test_agent_with_an_earlier_interval_still_votes_and_gets_rechecks(
+    receiver_harness: ReceiverHarness,
+) -> None:
+    body = [{**status(HTTP_MONITOR, False), "id": HTTP_MONITOR.id}]
+    async with receiver_harness.client() as client:
+        for interval_s in (20.0, 40.0):
+            monitor = replace(HTTP_MONITOR, interval_s=interval_s)
+            receiver_harness.monitors.set(monitor_list(TCP_MONITOR, monitor))
+            while True:
+                await client.post("", json=body, headers={"Content-Type": MONITORS_MEDIA_TYPE})
+                if monitor in receiver_harness.reports[-1].monitors.index_of:
+                    break
+            assert receiver_harness.reports[-1].votes == bytes([UNKNOWN, DOWN])
+        receiver_harness.receiver.recheck([monitor])
+        response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
+    assert {RECHECK_PREFIX + monitor.id, RECHECK_PREFIX + HTTP_MONITOR.id} <= set(response.json())
 
 
 async def test_reload_with_same_list_keeps_position_trust(
