@@ -207,6 +207,17 @@ def test_ipv4_failure_soon_after_ipv6_is_seen_before_aaaa_would_be_deleted(gap_s
     assert sim.run(13 - gap_s).reported(ipv4_pages) == {DOWN}
 
 
+def test_ipv4_check_after_a_loss_of_ipv6_does_not_wait_for_hung_pages() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    hung_pages = [page for page in sim.pages + sim.other_pages if page not in ipv4_pages]
+    sim.fail(ipv6_pages)
+    sim.faults |= dict.fromkeys(hung_pages, None)
+    sim.recheck(hung_pages)
+    sim.run(2)
+    sim.recheck(ipv6_pages)
+    assert sim.run(1).request_count(ipv4_pages) == len(ipv4_pages)
+
+
 def test_loss_of_ipv6_costs_two_checks_of_each_ipv4_page() -> None:
     sim, ipv4_pages, ipv6_pages = dual_stack_site()
     sim.fail(ipv6_pages)
