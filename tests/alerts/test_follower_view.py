@@ -44,7 +44,6 @@ def roots(status: Status) -> set[tuple[str, str]]:
     return {(alert.severity, alert.subject) for alert in status.attention if not alert.part_of}
 
 
-@pytest.mark.slow
 def test_own_outage_with_the_same_subject_does_not_hide_the_leaders():
     status = follow(status_after(SHOP_1, IMG_1), outage(IMG_1, SHOP))
     assert roots(status) == {("critical", IMG_1), ("info", f"{IMG_1} (2)")}
@@ -53,7 +52,6 @@ def test_own_outage_with_the_same_subject_does_not_hide_the_leaders():
     assert problems_by_key(status.with_own_alerts())["all-down", SHOP].name == SHOP
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IMG_1, IMG_2])
 def test_leaders_outage_replaces_only_the_own_one_of_its_names(subject):
     status = follow(status_after(SHOP_1, IMG_1), outage(subject, IMG))

@@ -126,7 +126,6 @@ def test_short_lived_alert_is_not_notified(
     assert poller.wait(2 * RESOLVE_S) == []
 
 
-@pytest.mark.slow
 def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
     for _ in range(20):
         poller.fire(ALL_DOWN_KEY)
@@ -187,7 +186,6 @@ def test_return_in_the_first_minute_of_a_new_leader_counts(poller) -> None:
     assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("up_s", "page_count"), [(105, 2), (400, 4), (610, 6)])
 def test_return_after_the_resolution_counts_for_ten_minutes(poller, up_s, page_count) -> None:
     for _ in range(6):
@@ -236,7 +234,6 @@ def test_incident_is_sent_again_only_when_it_first_affects_clients(poller, leade
     assert poller.wait(200) == []
 
 
-@pytest.mark.slow
 def test_alerts_beyond_those_that_are_stored_still_keep_the_incident_open(poller) -> None:
     keys = [("no-zone", f"n{n}") for n in range(STORED_ALERTS_MAX + 1)]
     poller.fire(*keys)
@@ -517,7 +514,6 @@ def test_zone_error_without_the_providers_text_joins_the_other_zones(poller) -> 
     assert poller.wait(30) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zone_count", "has_zone_worked", "error", "expected_messages"),
     [
@@ -688,7 +684,6 @@ def test_next_leader_names_undelivered_causes_of_any_kind_but_no_consequence(pol
     assert sentence.endswith("(provider one) was raised before a restart or leader change")
 
 
-@pytest.mark.slow
 def test_next_leader_names_the_rarest_undelivered_cause_first(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
     poller.fire(*(("failover-blocked", f"n{number}") for number in range(200)), SERVER_SILENT_KEY)
@@ -834,7 +829,6 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
     ] == ["critical"]
 
 
-@pytest.mark.slow
 def test_only_critical_incidents_are_repeated_and_only_on_request(poller: IncidentPoller) -> None:
     poller.fire(ALL_DOWN_KEY)
     poller.fire(AGENT_SILENT_KEY, severity="warning")

@@ -27,7 +27,6 @@ def seconds_until_resolved(incident):
     pytest.fail("the incident never resolves")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "evidence_s"),
     [

@@ -108,7 +108,6 @@ def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
     ]
 
 
-@pytest.mark.slow
 def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
     lbs = [make_balancer(f"www.{zone}", "192.0.2.1") for zone in ("a.org", "b.org", "c.org")]
     sim = ControllerSim(settings(*lbs), zones=("a.org", "b.org", "c.org")).start()

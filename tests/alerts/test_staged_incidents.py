@@ -81,7 +81,6 @@ def site_endpoint(site, address):
     return replace(make_endpoint(f"tcp://{address}:80"), site=site)
 
 
-@pytest.mark.slow
 def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     notifier = NotifyingController(
         make_balancer(WWW, A), make_balancer(API, B), make_balancer("shop.example.org", IP_C, IP_D)
@@ -96,7 +95,6 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("vote", ["up", "down"])
 def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
@@ -108,7 +106,6 @@ def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     notifier = NotifyingController(
         make_balancer(API, site_endpoint("fra", A)),
@@ -121,7 +118,6 @@ def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     assert notifier.collect_incidents(30) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     notifier = NotifyingController(
@@ -136,7 +132,6 @@ def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
@@ -158,7 +153,6 @@ def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier = NotifyingController(
         make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
@@ -172,7 +166,6 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     assert f" failing, so {WWW} is down" in notification.alerts[0].sentence
 
 
-@pytest.mark.slow
 def test_site_that_fails_gradually_is_one_incident():
     addresses = (A, B, IP_C, IP_D)
     notifier = NotifyingController(
@@ -194,7 +187,6 @@ def test_site_that_fails_gradually_is_one_incident():
     ]
 
 
-@pytest.mark.slow
 def test_page_does_not_wait_for_a_site_that_failed_earlier():
     notifier = NotifyingController(
         make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)),
@@ -234,7 +226,6 @@ def test_alerts_that_the_status_only_counts_stay_in_their_incident_after_a_leade
     assert notifier.collect_incidents(STARTUP_GRACE_S + 10) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["recovery", "removal"])
 def test_unknown_health_does_not_resolve_an_outage(ending):
     notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B))
@@ -249,7 +240,6 @@ def test_unknown_health_does_not_resolve_an_outage(ending):
     assert f"resolved outage ({WWW})" in notifier.collect_incidents(10)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("new_file", "old_file"),
     [({"has_replicas": True}, {"has_replicas": True}), ({"digest": "new"}, {"digest": "old"})],
@@ -271,7 +261,6 @@ def test_leader_that_lacks_a_name_keeps_its_outage_open_until_it_is_released(new
     assert f"resolved outage ({WWW})" in notifier.collect_incidents(RESOLVE_S + 10)
 
 
-@pytest.mark.slow
 def test_unknown_health_of_another_name_pages_during_an_outage():
     shop = make_balancer("shop.example.org", IP_C, IP_D)
     notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B), shop)
@@ -281,7 +270,6 @@ def test_unknown_health_of_another_name_pages_during_an_outage():
     assert notifier.collect_incidents(2 * RESOLVE_S) == [f"firing failover blocked ({API})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("healthy_count", "outage"), [(0, ("all-down", WWW)), (1, None)])
 def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_count, outage):
     notifier = NotifyingController(make_balancer(WWW, A))
@@ -294,7 +282,6 @@ def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_coun
     assert problems["failover-blocked", WWW].continues == ((outage,) if outage else ())
 
 
-@pytest.mark.slow
 def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title():
     notifier = NotifyingController(make_balancer(WWW, A))
     notifier.sim.vote_all({A: "down"})
@@ -309,7 +296,6 @@ def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title()
     assert messages == ["firing too few agents reporting"]
 
 
-@pytest.mark.slow
 def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
     notifier = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B))
     notifier.sim.vote_all({A: "down"})
@@ -320,7 +306,6 @@ def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
     assert message.replace("firing", "resolved") in notifier.collect_incidents(RESOLVE_S + 10)
 
 
-@pytest.mark.slow
 def test_unknown_health_after_a_restart_does_not_resolve_a_warning():
     notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=2)
     sim = notifier.sim
@@ -335,7 +320,6 @@ def test_unknown_health_after_a_restart_does_not_resolve_a_warning():
     assert resolution in notifier.collect_incidents(RESOLVE_S + 10)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("other_vote", ["up", "down", "unknown"])
 def test_possible_failure_resolves_only_with_a_majority_on_its_address(other_vote):
     notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
@@ -357,7 +341,6 @@ def test_restored_alert_does_not_wait_for_an_address_that_has_never_failed(kind)
     assert not unresolved_reason(sim.status, AlertKey(kind, WWW), frozenset())
 
 
-@pytest.mark.slow
 def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.refuse_writes(Failure("refused", "HTTP 403"))
@@ -369,7 +352,6 @@ def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     assert ("failover-blocked", WWW, "critical") in incident.problems
 
 
-@pytest.mark.slow
 def test_unknown_health_continues_an_outage_despite_a_failed_write():
     notifier = NotifyingController(make_balancer(WWW, A, B, when_all_down="none"))
     notifier.sim.refuse_writes(Failure("temporary", "HTTP 500"))
@@ -380,7 +362,6 @@ def test_unknown_health_continues_an_outage_despite_a_failed_write():
     assert "failover-blocked" in notifier.sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -394,7 +375,6 @@ def test_blocked_failover_of_a_removed_address_knows_when_it_failed():
     assert served_dns_message(sim.status)["dead_in_dns"]["addresses"] == 1
 
 
-@pytest.mark.slow
 def test_log_does_not_resolve_a_blocked_failover_that_is_left_to_the_leader():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -407,7 +387,6 @@ def test_log_does_not_resolve_a_blocked_failover_that_is_left_to_the_leader():
     assert still_true_reason(alert, {}, sim.status) is None
 
 
-@pytest.mark.slow
 def test_delayed_page_does_not_report_the_cause_of_another_incident():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     sim = notifier.sim
@@ -433,7 +412,6 @@ def test_site_whose_recovered_address_is_drained_is_known_not_to_be_down():
     assert not unresolved_reason(sim.status, AlertKey("site-down", "fra"), frozenset())
 
 
-@pytest.mark.slow
 def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_zone():
     lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
@@ -455,7 +433,6 @@ def test_zone_that_was_read_before_a_failure_counts_as_unread():
     assert not unresolved_reason(sim.status, AlertKey("failover-blocked", WWW), frozenset({A}))
 
 
-@pytest.mark.slow
 def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.refuse_reads("the provider answered 503")
@@ -468,7 +445,6 @@ def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():
     assert incident.has_worsened
 
 
-@pytest.mark.slow
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
     held_lb = make_balancer(API, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(held_lb, make_balancer(WWW, A), guard=GuardSettings(1.0))
@@ -476,7 +452,6 @@ def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
     assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
     held_lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(
@@ -486,7 +461,6 @@ def test_title_omits_a_name_whose_withdrawal_is_not_held():
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
 def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
     notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
@@ -500,7 +474,6 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failur
     assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
-@pytest.mark.slow
 def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
     zones = ("example.org", "staging.test")
     notifier = NotifyingController(
@@ -528,7 +501,6 @@ def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monke
     assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
-@pytest.mark.slow
 def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
     assert notifier.watch(10) == []
@@ -562,7 +534,6 @@ def test_many_failovers_share_one_message():
     assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
 
 
-@pytest.mark.slow
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     leader = notifier.sim
@@ -603,7 +574,6 @@ def test_failover_before_its_messages_were_enabled_is_not_reported():
     assert notifier.watch(10) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_removal_that_takes_a_name_down_pages_during_another_outage(should_restart):
     notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
@@ -620,7 +590,6 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("api_addresses", [(IP_C, IP_D), (A, IP_D), (B,)])
 def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     lbs = (make_balancer(WWW, A, B), make_balancer(API, *api_addresses))
@@ -637,7 +606,6 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_site_shared", [False, True])
 def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_site_shared):
     www_lb = make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
@@ -680,7 +648,6 @@ def test_outage_that_began_as_a_warning_resolves_once_the_name_recovers(site):
     assert notifier.collect_incidents(3 * RESOLVE_S) == [f"resolved outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_warning_about_further_servers_stays_apart_from_an_outage():
     lbs = (make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
     notifier = NotifyingController(*lbs, warn_below=1.0)
@@ -691,7 +658,6 @@ def test_warning_about_further_servers_stays_apart_from_an_outage():
     assert [incident.severity for incident in notifier.log.incidents] == ["warning", "critical"]
 
 
-@pytest.mark.slow
 def test_held_withdrawal_does_not_resolve_because_the_last_server_fails():
     lb = make_balancer(WWW, A, B, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
@@ -703,7 +669,6 @@ def test_held_withdrawal_does_not_resolve_because_the_last_server_fails():
     assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_provider_error_resolves_while_the_name_that_it_blocked_is_down():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.refuse_writes(Failure("temporary", "the server is busy"))
@@ -731,7 +696,6 @@ def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
     assert not unresolved_reason(sim.status, AlertKey("agent-suspect", "a1"), frozenset())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first_votes", "later_votes", "is_sent_again"),
     [
@@ -791,7 +755,6 @@ def test_quorum_that_is_lost_again_continues_its_incident():
     assert collect_with_reports_from(everyone, 125) == ["resolved too few agents reporting"]
 
 
-@pytest.mark.slow
 def test_page_resolves_while_the_name_stays_below_warn_below():
     notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=2)
     notifier.sim.vote_all("down")
@@ -831,7 +794,6 @@ def test_overload_of_shared_servers_is_one_page_even_if_it_becomes_an_outage():
     assert [incident.severity for incident in notifier.log.incidents] == ["critical"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name_count", "text"), [(2, "More than half"), (12, "2 of 3 servers")])
 def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, text):
     names = (f"n{i}.example.org" for i in range(name_count))
@@ -847,7 +809,6 @@ def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, 
     assert message.startswith("resolved")
 
 
-@pytest.mark.slow
 def test_failed_site_with_most_of_the_servers_is_one_warning():
     endpoints = site_endpoint("fra", A), site_endpoint("fra", B), site_endpoint("ams", IP_C)
     notifier = NotifyingController(make_balancer(WWW, *endpoints), make_balancer(API, *endpoints))
@@ -855,7 +816,6 @@ def test_failed_site_with_most_of_the_servers_is_one_warning():
     assert len(notifier.collect_incidents(90)) == 1
 
 
-@pytest.mark.slow
 def test_new_process_keeps_repeated_outages_open_while_it_counts_again():
     sim = NotifyingController(make_balancer(WWW, A)).sim
     assert unresolved_reason(sim.status, AlertKey("unstable", WWW), frozenset())
@@ -880,7 +840,6 @@ def held_deploy(*other_balancers):
     return notifier
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("changes_leader", [False, True])
 def test_bad_deploy_is_one_incident_that_is_sent_again_when_its_names_go_down(changes_leader):
     notifier = held_deploy(guarded(API, A, B, IP_C))
@@ -896,7 +855,6 @@ def test_bad_deploy_is_one_incident_that_is_sent_again_when_its_names_go_down(ch
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({API} and {WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
 def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, incident_count):
     notifier = held_deploy(make_balancer(API, server))
@@ -906,7 +864,6 @@ def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, i
     assert API in messages[-1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("last_server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
 @pytest.mark.parametrize("down_after_s", [0, 15])
 def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
@@ -923,7 +880,6 @@ def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
     assert len(messages) == len(notifier.log.incidents) == incident_count
 
 
-@pytest.mark.slow
 def test_standby_that_recovered_earlier_takes_over_without_a_recovery():
     standby = make_endpoint(f"tcp://{B}:80", priority=1)
     notifier = NotifyingController(make_balancer(WWW, A, standby))
@@ -935,7 +891,6 @@ def test_standby_that_recovered_earlier_takes_over_without_a_recovery():
     assert "recovery" not in payload["text"]
 
 
-@pytest.mark.slow
 def test_brief_failure_of_the_last_server_does_not_page_again():
     notifier = held_deploy()
     notifier.sim.vote_all({IP_C: "down"})
@@ -944,14 +899,12 @@ def test_brief_failure_of_the_last_server_does_not_page_again():
     assert notifier.collect_incidents(20) == []
 
 
-@pytest.mark.slow
 def test_name_that_goes_down_later_for_the_same_servers_is_sent():
     notifier = held_deploy(make_balancer(API, B, down_after_s=30))
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     assert len(notifier.log.incidents) == 1
 
 
-@pytest.mark.slow
 def test_page_is_sent_again_only_once_and_does_not_hide_other_names():
     shop = "shop.example.org"
     notifier = held_deploy(guarded(API, A, B, IP_D), make_balancer(shop, IP_D))
@@ -961,7 +914,6 @@ def test_page_is_sent_again_only_once_and_does_not_hide_other_names():
     assert notifier.collect_incidents(30) == [f"firing outage ({shop})"]
 
 
-@pytest.mark.slow
 def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
     notifier = held_deploy()
     (first,) = notifier.log.incidents
@@ -971,7 +923,6 @@ def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
     assert len(notifier.log.incidents) == 2
 
 
-@pytest.mark.slow
 def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     notifier = held_deploy()
     assert notifier.sim.command("force-down", IP_C, insist=True).ok
@@ -979,7 +930,6 @@ def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     assert len(notifier.log.incidents) == 2
 
 
-@pytest.mark.slow
 def test_bad_deploy_does_not_page_again_when_ipv6_recovers_before_ipv4():
     web1, web2, web3 = [(f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2, 3)]
     notifier = NotifyingController(guarded(WWW, *web1, *web2), guarded(API, *web1, *web2, *web3))

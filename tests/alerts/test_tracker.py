@@ -238,7 +238,6 @@ def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
     assert member.messages == [("firing", incident.id)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("gap_s", [0, 30])
 def test_shared_id_is_not_resolved_while_a_later_outage_with_that_id_lasts(gap_s):
     later_outage = AlertKey(Kind.ALL_DOWN, "api")

@@ -43,7 +43,6 @@ def fenced_sim(**options: object) -> ControllerSim:
     return start_sim(capabilities=FENCING_CAPABILITIES, **options)
 
 
-@pytest.mark.slow
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     """Rule 2.1 of `safety.md`."""
     sim = fenced_sim()
@@ -62,7 +61,6 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     assert "resigned" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_marker_is_acquired_once_per_lease() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = fenced_sim()
@@ -81,7 +79,6 @@ def test_marker_is_acquired_once_per_lease() -> None:
     assert sim.marker_claim_count == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "token",
     [None, FencingToken("owner", 0, 0, "a person's"), FencingToken("owner", 1, 0, "r1.before")],
@@ -120,7 +117,6 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
     assert "dnslb fence reset ZONE --config FILE" in alert.next
 
 
-@pytest.mark.slow
 def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zone_sim()
@@ -133,7 +129,6 @@ def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     assert "dnslb adopt example.org --config FILE" in alert.sentence
 
 
-@pytest.mark.slow
 def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zone_sim()
@@ -147,7 +142,6 @@ def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     assert (sim.markers_by_zone["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("token", [FOREIGN_TOKEN, None], ids=["foreign", "gone"])
 def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     token: FencingToken | None,
@@ -215,7 +209,6 @@ def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     assert (sim.dns(NAME), sim.marker_claim_count) == (THREE_IPS, 2)
 
 
-@pytest.mark.slow
 def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     balancers = make_balancer(NAME, *THREE_IPS), make_balancer("www.example.net", "192.0.2.9")

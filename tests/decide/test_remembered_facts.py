@@ -27,6 +27,8 @@ from tests.decide.interruptions import (
     successor_of,
 )
 
+pytestmark = pytest.mark.slow
+
 ZONE = "example.org"
 IP_C, IP_D = "192.0.2.3", "192.0.2.4"
 IPV6 = "2001:db8::1"
@@ -38,7 +40,6 @@ def verified_for_s(sim: ControllerSim, key: RRsetKey = WWW_KEY) -> float:
     return sim.now.mono - sim.expected_rrsets_by_zone[ZONE][key].applied_mono
 
 
-@pytest.mark.slow
 def test_verify_timeout_continues_under_a_new_leader():
     leader = healthy_sim(unverified=None)
     follower = successor_of(leader).start(with_lease=False)
@@ -49,7 +50,6 @@ def test_verify_timeout_continues_under_a_new_leader():
     assert verified_for_s(follower) == 40
 
 
-@pytest.mark.slow
 def test_verify_timeout_continues_when_the_writer_leads_again():
     sim = healthy_sim(unverified=None)
     sim.vote_all({A: "down"})
@@ -60,7 +60,6 @@ def test_verify_timeout_continues_when_the_writer_leads_again():
     assert verified_for_s(sim) == 40
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failed_address", [A, IPV6])
 def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(failed_address):
     """The second address is the last of its RRset, which is therefore deleted."""
@@ -81,7 +80,6 @@ def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(
     assert sim.state.facts.lagging_rrsets == {}
 
 
-@pytest.mark.slow
 def test_verify_timeout_continues_when_a_removed_name_returns():
     sim = healthy_sim(unverified=None)
     sim.vote_all({A: "down"})
@@ -109,7 +107,6 @@ def sim_with_removed_failure() -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("restart_count", [0, 2])
 def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes(restart_count):
     sim = sim_with_removed_failure()
@@ -129,7 +126,6 @@ def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes
     assert sim.state.facts.failures == {}
 
 
-@pytest.mark.slow
 def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires():
     sim = sim_with_removed_failure()
     # The zone is polled once the verifier has reported that it cannot notice a change.
@@ -147,7 +143,6 @@ def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires()
     assert blocked_sentences(sim) == []
 
 
-@pytest.mark.slow
 def test_last_response_of_a_lagging_name_server_is_passed_to_the_next_verifier():
     sim = healthy_sim(unverified=None)
     sim.vote_all({A: "down"})
@@ -159,7 +154,6 @@ def test_last_response_of_a_lagging_name_server_is_passed_to_the_next_verifier()
         assert (response.servers, response.withdrawn_values) == (("ns2",), (A,))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("interruption", ["restart", "removal", "no votes"])
 def test_minute_of_a_possible_failure_ends_only_with_a_majority(interruption):
     sim = healthy_sim()
@@ -182,7 +176,6 @@ def test_minute_of_a_possible_failure_ends_only_with_a_majority(interruption):
     assert sim.state.facts.disputes == {}
 
 
-@pytest.mark.slow
 def test_unknown_health_adds_up_over_restarts():
     sim = healthy_sim()
     for _ in range(5):
@@ -196,7 +189,6 @@ def test_unknown_health_adds_up_over_restarts():
     assert "failover-blocked" in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_new_process_has_time_for_its_first_checks_whatever_is_stored():
     sim = healthy_sim()
     sim.vote_all("unknown")
@@ -209,7 +201,6 @@ def test_new_process_has_time_for_its_first_checks_whatever_is_stored():
     assert sim.state.facts.unknown_names == {}
 
 
-@pytest.mark.slow
 def test_zone_error_becomes_critical_on_time_after_a_clock_step():
     sim = healthy_sim()
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
@@ -219,7 +210,6 @@ def test_zone_error_becomes_critical_on_time_after_a_clock_step():
     assert [a.severity for a in sim.status.attention if a.kind == "zone-error"] == ["critical"]
 
 
-@pytest.mark.slow
 def test_manual_failback_outlives_a_removal_of_the_name():
     sim = healthy_sim(make_balancer(WWW, A, B, failback="manual"))
     sim.vote_all({A: "down"})
@@ -229,7 +219,6 @@ def test_manual_failback_outlives_a_removal_of_the_name():
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 def test_held_withdrawal_outlives_a_removal_of_the_name():
     sim = healthy_sim(make_balancer(WWW, A, B, IP_C, IP_D, max_withdraw=0.25))
     sim.vote_all({A: "down", B: "down"})
@@ -239,7 +228,6 @@ def test_held_withdrawal_outlives_a_removal_of_the_name():
     assert (sim.dns(WWW), sim.held_ids()) == ((B, IP_C, IP_D), held_ids)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("remaining_lbs", [(), (make_balancer(WWW, B),)])
 @pytest.mark.parametrize(("absent_s", "flap_count"), [(5, 2), (600, 0)])
 def test_flaps_outlive_a_removal_for_ten_minutes(remaining_lbs, absent_s, flap_count):
@@ -261,7 +249,6 @@ def test_reload_takes_effect_after_a_brief_loss_of_the_lease(term, active_digest
     assert sim.state.checkpoint.precedent.digest == active_digest
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fails_during_pause", [False, True])
 def test_down_after_continues_over_a_restart_during_a_pause(fails_during_pause):
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
@@ -289,7 +276,6 @@ def test_pause_does_not_store_the_failure_of_a_withdrawn_address():
     assert sim.state.facts.failures == {}
 
 
-@pytest.mark.slow
 def test_down_after_continues_over_a_restart_during_a_force_up():
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
     assert sim.command("force-up", A, insist=True).ok
@@ -305,7 +291,6 @@ def test_down_after_continues_over_a_restart_during_a_force_up():
     assert sim.state.facts.failures == {}
 
 
-@pytest.mark.slow
 def test_failure_in_a_rejected_withdrawal_keeps_its_start_over_a_restart():
     sim = healthy_sim(make_balancer(WWW, A, B, max_withdraw=0.0), guard=GuardSettings(1.0))
     sim.vote_all({A: "down"})
@@ -320,7 +305,6 @@ def test_failure_in_a_rejected_withdrawal_keeps_its_start_over_a_restart():
     assert sim.status.loadbalancers[WWW].down_since == {A: pytest.approx(failed_wall, abs=0.01)}
 
 
-@pytest.mark.slow
 def test_failures_kept_on_purpose_leave_room_for_a_pending_failover(monkeypatch):
     monkeypatch.setattr(timer_rows, "ROWS_MAX", 2)
     kept_lbs = [make_balancer(f"n{i}.{ZONE}", IP_C, IP_D) for i in range(3)]

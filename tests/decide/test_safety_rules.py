@@ -112,7 +112,6 @@ def test_a_short_stall_delays_no_withdrawal() -> None:
     assert sim.dns(NAME) == THREE_IPS[1:]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_stall_reported_first", [False, True])
 @pytest.mark.parametrize("stall_after_s", [0.1, 1.6])
 def test_stalled_time_does_not_count_toward_down_after(
@@ -134,7 +133,6 @@ def test_stalled_time_does_not_count_toward_down_after(
     assert sim.dns(NAME) == THREE_IPS[1:]
 
 
-@pytest.mark.slow
 def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
     """Rule 3.2 of `safety.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
@@ -158,7 +156,6 @@ def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: b
     assert sim.dns(NAME) == (THREE_IPS if adopt_existing else ("198.51.100.1",))
 
 
-@pytest.mark.slow
 def test_name_removed_from_the_config_keeps_its_records() -> None:
     """Rule 3.4 of `safety.md`."""
     sim = start_sim()
@@ -172,7 +169,6 @@ def test_name_removed_from_the_config_keeps_its_records() -> None:
     assert sim.dns(NAME) == THREE_IPS
 
 
-@pytest.mark.slow
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """Rule 3.10 of `safety.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, when_all_down="none"))).start()
@@ -367,7 +363,6 @@ def test_an_approval_is_for_exactly_what_was_shown() -> None:
     assert not sim.state.operator.approvals
 
 
-@pytest.mark.slow
 def test_change_that_is_held_again_needs_a_new_approval() -> None:
     """Rule 4.6 of `safety.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
@@ -382,7 +377,6 @@ def test_change_that_is_held_again_needs_a_new_approval() -> None:
     assert len(set(held_ids)) == 2
 
 
-@pytest.mark.slow
 def test_approval_expires_after_ten_minutes() -> None:
     """Rule 4.6 of `safety.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
@@ -396,7 +390,6 @@ def test_approval_expires_after_ten_minutes() -> None:
     assert sim.dns(NAME) == THREE_IPS
 
 
-@pytest.mark.slow
 def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
     """Rule 4.7 of `safety.md`."""
     sim = start_sim()

@@ -29,7 +29,6 @@ from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpo
 IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
 
-@pytest.mark.slow
 def test_config_differences_of_a_new_leader_are_held() -> None:
     """Rule 3.5 of `safety.md`."""
     sim = start_next_leader(
@@ -81,7 +80,6 @@ def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None
     assert sim.command("release", api_lb.name).ok, "a repeated release succeeds"
 
 
-@pytest.mark.slow
 def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config() -> None:
     api_lb = make_balancer("api.example.org", IP_A, IP_B)
     sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B), api_lb), www_lb(IP_A, IP_B))
@@ -114,7 +112,6 @@ def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
     ]
 
 
-@pytest.mark.slow
 def test_failover_continues_while_a_config_change_is_held() -> None:
     """Rule 3.5 of `safety.md`."""
     sim = start_next_leader(
@@ -130,7 +127,6 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("other_vote", ["unknown", "down"])
 def test_failure_is_critical_if_the_leader_does_not_list_the_other_published_address(
     other_vote: str,
@@ -145,7 +141,6 @@ def test_failure_is_critical_if_the_leader_does_not_list_the_other_published_add
     assert alert.sentence.startswith(f"{IP_A} is down but not withdrawn from {WWW}")
 
 
-@pytest.mark.slow
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, ttl=60)
@@ -159,7 +154,6 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     assert sim.dns(WWW) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_held_config_is_applied_once_all_voters_have_it() -> None:
     """Rule 3.5 of `safety.md`."""
     sim = start_next_leader(
@@ -203,7 +197,6 @@ def test_single_instance_never_holds_a_config_change() -> None:
     assert sim.state.checkpoint.precedent == ConfigDigests()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("voters_agree", [False, True])
 def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> None:
     """A member that takes over midway must know which configuration the decisions were based on."""
@@ -224,7 +217,6 @@ def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> No
     assert sim.dns(WWW) == ((IP_A, IP_B, IP_C) if voters_agree else (IP_A, IP_C))
 
 
-@pytest.mark.slow
 def test_config_activation_is_retried_after_a_store_failure() -> None:
     sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B)), www_lb(IP_A, IP_B, IP_C))
     sim.log.clear()
@@ -242,7 +234,6 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_active_config", [True, False])
 def test_failover_continues_while_a_config_cannot_be_activated(has_active_config: bool) -> None:
     """An older member that is down may not support it. The stored one, if any, applies
@@ -306,7 +297,6 @@ def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
     assert [*sim.state.checkpoint.precedent.prints] == [WWW]
 
 
-@pytest.mark.slow
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
     """None of them reverts what another one activated."""
     api_name, mail_name = "api.example.org", "mail.example.org"
@@ -343,7 +333,6 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     assert sim.state.checkpoint.precedent.digest == "newest"
 
 
-@pytest.mark.slow
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     """The leader's own change is applied, and changes that were already held stay held."""
     changed_name, unchanged_name = "api.example.org", "mail.example.org"
@@ -376,7 +365,6 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
-@pytest.mark.slow
 def test_approval_activates_the_config_of_one_name_only() -> None:
     other_name = "api.example.org"
     old_sim = sim_with_active_config(www_lb(IP_A, IP_B), make_balancer(other_name, IP_A, IP_B))
@@ -450,7 +438,6 @@ def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     assert (sim.status.released_names, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
-@pytest.mark.slow
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
     www_lb, api_lb = (

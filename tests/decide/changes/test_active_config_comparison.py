@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
@@ -23,7 +21,6 @@ from tests.decide.changes.active_config_setup import (
 )
 
 
-@pytest.mark.slow
 def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
     """A wrong path in one file looks like a failure, but the active check has not failed."""
     sim = start_next_leader(
@@ -73,7 +70,6 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
     assert not sim.held_ids()
 
 
-@pytest.mark.slow
 def test_fallback_works_if_both_configs_have_it() -> None:
     policy_options = {"when_all_down": "fallback", "fallback": (IP_D,)}
     sim = start_next_leader(

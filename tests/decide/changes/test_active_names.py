@@ -61,7 +61,6 @@ def leader_with_old_file() -> ControllerSim:
     return take_over(follower, reload(first_leader, WWW, API))
 
 
-@pytest.mark.slow
 def test_replica_that_ran_before_a_name_was_added_raises_a_critical_alert() -> None:
     sim = leader_with_old_file()
     assert alerts(sim) == [LACKS_NAME]
@@ -77,7 +76,6 @@ def test_release_confirms_the_removal() -> None:
     assert sim.state.facts.active_names.keys() == {WWW}
 
 
-@pytest.mark.slow
 def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released() -> None:
     leader = start_leader(SHOP)
     follower = start_follower(leader, SHOP)
@@ -120,7 +118,6 @@ def test_name_that_a_rollout_removes_is_released() -> None:
     assert sim.state.facts.active_names.keys() == {WWW}
 
 
-@pytest.mark.slow
 def test_name_that_a_reload_removes_is_released() -> None:
     leader = reload(start_leader(WWW), WWW, API)
     follower = reload(start_follower(leader, WWW, API), WWW)
@@ -142,7 +139,6 @@ def test_single_instance_stores_no_names() -> None:
     assert sim.state.facts == Facts()
 
 
-@pytest.mark.slow
 def test_names_that_reloads_removed_are_forgotten_once_that_is_stored() -> None:
     sim = start_leader(WWW)
     tracker = ActiveNameTracker()

@@ -66,7 +66,6 @@ def test_missing_table_is_critical_until_its_removal_is_confirmed(subject):
     assert sim.dns(WEB_NAME) == sim.dns(API) == (IP_A, IP_B)
 
 
-@pytest.mark.slow
 def test_differing_table_fails_over_and_one_approval_covers_its_names():
     sim = start_next_leader(start_first_leader(), tables=make_name_tables(ttl=10))
     assert held_ids_by_name(sim).keys() == {WEB_NAME, API}

@@ -68,7 +68,6 @@ def test_raised_ttl_is_not_drift_even_after_a_restart(drift_policy: str, keeps_t
     assert (len(sim.applied_plans), sim.records[WWW_KEY]) == (1, (120, (IP_B, IP_C)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool) -> None:
     sim = MinimumTtlSim(make_settings(keeps_ttl=keeps_ttl))
@@ -94,7 +93,6 @@ def test_ttl_below_the_minimum_of_the_zone_is_not_advised(
     assert alert.next.startswith(f"{advice}, set ttl = 3600 ")
 
 
-@pytest.mark.slow
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
     sim = MinimumTtlSim(make_settings(drift_policy="hold"))
     sim.lose_responses(is_applied=True)
@@ -102,7 +100,6 @@ def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
     assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
 
 
-@pytest.mark.slow
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), holds_writes=True))
     sim._write(sim.queued_plans.pop())
@@ -111,13 +108,11 @@ def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> Non
     assert sim.alert_kinds() == []
 
 
-@pytest.mark.slow
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
     sim = restart_sim(start_healthy(MinimumTtlSim(make_settings())), make_settings(ttl=600))
     assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (1, 600)
 
 
-@pytest.mark.slow
 def test_next_change_requests_the_configured_ttl_again() -> None:
     sim = MinimumTtlSim(make_settings())
     start_healthy(sim)
@@ -127,7 +122,6 @@ def test_next_change_requests_the_configured_ttl_again() -> None:
     assert (len(sim.applied_plans), sim.records[WWW_KEY]) == (2, (60, (IP_B, IP_C)))
 
 
-@pytest.mark.slow
 def test_configuring_the_stored_ttl_writes_nothing() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings()))
     sim.feed(SettingsChanged(make_settings(ttl=120)))
@@ -135,7 +129,6 @@ def test_configuring_the_stored_ttl_writes_nothing() -> None:
     assert len(sim.applied_plans) == 1
 
 
-@pytest.mark.slow
 def test_externally_changed_ttl_is_still_drift() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="report")))
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)

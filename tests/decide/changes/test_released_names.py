@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.changes.released_name_setup import (
@@ -17,7 +15,6 @@ from tests.decide.changes.released_name_setup import (
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 
-@pytest.mark.slow
 def test_released_records_stay_and_are_listed() -> None:
     sim = sim_with_released_name()
     sim.wait(1000)
@@ -93,7 +90,6 @@ def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
 
 
-@pytest.mark.slow
 def test_name_with_a_config_error_is_not_released() -> None:
     """Its records stay as they are, whatever is known of them (`safety.md` 3.4)."""
     invalid_lb = LoadBalancer(OLD_NAME, (), fault="its configuration has a mistake: x")
@@ -120,7 +116,6 @@ def test_name_with_a_config_error_is_not_released() -> None:
     assert successor.dns(OLD_NAME) == ("192.0.2.3",)
 
 
-@pytest.mark.slow
 def test_a_pause_holds_a_deletion_back() -> None:
     sim = sim_with_released_name()
     assert sim.command("pause").ok
@@ -148,7 +143,6 @@ def test_a_released_name_can_be_forgotten() -> None:
     assert not [key for key in sim.state.checkpoint.owned if key.name == OLD_NAME]
 
 
-@pytest.mark.slow
 def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> None:
     """The domain was given up, and with it its zone."""
     sim = sim_with_released_name()

@@ -71,7 +71,6 @@ def test_rejected_name_stays_unchanged():
     assert (records(sim), sim.alert_kinds()) == (FOREIGN_IPV6, ["dropped"])
 
 
-@pytest.mark.slow
 def test_total_outage_republishes_nothing_beside_a_foreign_record():
     sim = declare_beside([IP_A, IPV6])
     sim.vote_all({IPV6: "down"})
@@ -97,7 +96,6 @@ def test_adopted_record_fails_over_beside_a_foreign_one():
     assert records(sim) == (IP_B, *FOREIGN_IPV6)
 
 
-@pytest.mark.slow
 def test_record_that_appears_during_a_creation_holds_the_whole_name():
     sim = ControllerSim(settings(name_tables=(make_name_table(),))).start()
     sim.refuse_writes(Failure("unknown", "timed out"))
@@ -115,7 +113,6 @@ def test_record_that_appears_during_a_creation_holds_the_whole_name():
     assert records(sim) == (IP_A, IPV6)
 
 
-@pytest.mark.slow
 def test_failed_write_does_not_hold_the_restoration_of_an_emptied_record():
     table = make_name_table(policy=Policy(returns_at_once=True, when_all_down="none"))
     sim = ControllerSim(settings(name_tables=(table,)))

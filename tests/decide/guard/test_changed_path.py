@@ -42,7 +42,6 @@ def start_sim(path="", policy=None, **options):
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("old_path", "new_path"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
 def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
     sim = start_sim(old_path)
@@ -51,7 +50,6 @@ def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
     assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((OTHER_IP_2,), (IP_D,), [])
 
 
-@pytest.mark.slow
 def test_new_leader_knows_that_the_path_changed():
     old_sim = start_sim("/ok")
     declare_path_and_vote(old_sim, "/typo", "unknown")
@@ -61,7 +59,6 @@ def test_new_leader_knows_that_the_path_changed():
     assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((OTHER_IP_2,), (IP_D,), [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_failures_count_again_once_the_path_has_passed(should_restart):
     sim = start_sim()
@@ -72,7 +69,6 @@ def test_failures_count_again_once_the_path_has_passed(should_restart):
     assert sum(len(sim.dns(name)) for name in NAMES) == 20 - 11
 
 
-@pytest.mark.slow
 def test_limit_of_the_name_still_holds_without_using_the_total():
     sim = start_sim(policy=Policy(max_withdraw=0.5), guard=GuardSettings(0.25))
     declare_path_and_vote(sim, "/typo", THREE_DOWN_VOTES)

@@ -43,7 +43,6 @@ def test_failed_servers_leave_all_names(priorities, failed, remaining):
     assert (published(sim), sim.held_ids(), critical_kinds(sim)) == (remaining, [], set())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("priorities", "failed"),
     [([[A, B, C, D]], [A, B, C]), ([[A, B, C], [D]], [A, B, C])],
@@ -77,7 +76,6 @@ def test_limit_applies_to_addresses_of_a_single_name():
     assert len(sim.held_ids()) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit", [{"total": 0.49}, {"max_withdraw": 0.3}, {"max_withdraw": 0.0}])
 def test_stricter_limit_still_holds_in_a_later_window(limit):
     sim = two_names([A, B, C], **limit)
@@ -94,7 +92,6 @@ def test_name_within_its_own_limit_is_not_held_by_the_global_one():
     assert published(sim) == (B,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("is_rejected", [False, True])
 def test_recovery_of_another_server_ends_a_hold_unless_it_is_rejected(should_restart, is_rejected):

@@ -71,7 +71,6 @@ def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_writ
     assert (sim.dns(NAMES[0]), sim.alert_kinds()) == ((IP_A,), [])
 
 
-@pytest.mark.slow
 def test_failback_leaves_the_limit_to_the_next_failure() -> None:
     sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
@@ -80,7 +79,6 @@ def test_failback_leaves_the_limit_to_the_next_failure() -> None:
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit_options", [{"total": 0.0}, {"max_withdraw": 0.0}])
 def test_limit_of_zero_holds_a_failback(limit_options: dict[str, float]) -> None:
     sim = failed_over_sim(tiered_settings(IP_A, IP_B, **limit_options))
@@ -88,7 +86,6 @@ def test_limit_of_zero_holds_a_failback(limit_options: dict[str, float]) -> None
     assert (published_addresses(sim), len(sim.held_ids())) == ({(IP_A, IP_B)}, 10)
 
 
-@pytest.mark.slow
 def test_standbys_count_if_the_primary_was_never_published() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
     sim.vote_all({IP_A: "up"})
@@ -96,7 +93,6 @@ def test_standbys_count_if_the_primary_was_never_published() -> None:
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
     sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
@@ -104,7 +100,6 @@ def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 def test_standby_that_an_external_edit_added_counts() -> None:
     endpoints = [
         make_endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)
@@ -123,7 +118,6 @@ def test_standby_that_an_external_edit_added_counts() -> None:
     assert window.withdrawn == {(NAMES[0], IP_C)}
 
 
-@pytest.mark.slow
 def test_standby_of_unknown_health_counts() -> None:
     sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
@@ -131,7 +125,6 @@ def test_standby_of_unknown_health_counts() -> None:
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("standby_vote", ["down", "unknown"])
 def test_held_withdrawal_of_a_standby_becomes_a_failback_when_it_recovers(
     standby_vote: str,
@@ -145,7 +138,6 @@ def test_held_withdrawal_of_a_standby_becomes_a_failback_when_it_recovers(
     assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
 
 
-@pytest.mark.slow
 def test_standby_leaves_after_a_brief_total_outage_with_min_published() -> None:
     endpoints = [
         make_endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)
@@ -160,7 +152,6 @@ def test_standby_leaves_after_a_brief_total_outage_with_min_published() -> None:
     assert (published_addresses(sim), sim.held_ids()) == ({(IP_A, IP_B)}, [])
 
 
-@pytest.mark.slow
 def test_held_withdrawal_of_a_healthy_standby_is_judged_again_when_it_fails() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
     sim.vote_all({IP_A: "up"})
@@ -170,7 +161,6 @@ def test_held_withdrawal_of_a_healthy_standby_is_judged_again_when_it_fails() ->
     assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
 
 
-@pytest.mark.slow
 def test_withdrawal_that_is_still_over_the_limit_stays_the_same_held_change() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B, total=0.0), **{IP_A: "down"})
     sim.vote_all({IP_A: "up"})
@@ -180,7 +170,6 @@ def test_withdrawal_that_is_still_over_the_limit_stays_the_same_held_change() ->
     assert sim.held_ids() == held_ids != []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("new_address_order", [(IP_B, IP_A), (IP_C, IP_A, IP_B)])
 def test_change_of_priorities_counts_although_an_address_failed_earlier(
     new_address_order: tuple[str, ...],
@@ -196,7 +185,6 @@ def test_change_of_priorities_counts_although_an_address_failed_earlier(
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B))
     assert sim.command("drain", IP_A).ok
@@ -207,7 +195,6 @@ def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
     assert published_addresses(sim) == {(IP_A,)}
 
 
-@pytest.mark.slow
 def test_new_leader_knows_the_failover_that_it_followed() -> None:
     leader = start_sim(tiered_settings(IP_A, IP_B))
     follower = ControllerSim(leader.settings, records=leader.records, state=leader.state).start(
@@ -225,7 +212,6 @@ def test_new_leader_knows_the_failover_that_it_followed() -> None:
     assert published_addresses(follower) == {(IP_A,)}
 
 
-@pytest.mark.slow
 def test_restarted_instance_knows_the_recent_failovers() -> None:
     old_sim = start_sim(tiered_settings(IP_A, IP_B, total=1.0))
     old_sim.vote_all({IP_A: "down"})
@@ -249,7 +235,6 @@ def test_fallback_leaves_without_approval_when_an_endpoint_recovers(
     assert (published_addresses(sim), sim.alert_kinds()) == ({(IP_A,)}, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit_options", [{"total": 0.0}, {"max_withdraw": 0.0}])
 def test_limit_of_zero_holds_the_fallback(limit_options: dict[str, float]) -> None:
     sim = failed_over_sim(
@@ -259,7 +244,6 @@ def test_limit_of_zero_holds_the_fallback(limit_options: dict[str, float]) -> No
     assert (published_addresses(sim), len(sim.held_ids())) == ({(IP_A, IP_B)}, 10)
 
 
-@pytest.mark.slow
 def test_failed_endpoint_counts_although_it_is_also_the_fallback() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B, when_all_down="fallback", fallback=(IP_A,)))
     sim.vote_all({IP_A: "down"})
@@ -270,7 +254,6 @@ def restarted(sim: ControllerSim) -> ControllerSim:
     return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
 
 
-@pytest.mark.slow
 def test_held_withdrawal_of_a_standby_is_judged_again_if_it_fails_during_a_restart() -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
     sim.vote_all({IP_A: "up"})
@@ -282,7 +265,6 @@ def test_held_withdrawal_of_a_standby_is_judged_again_if_it_fails_during_a_resta
     assert sim.state.facts.hold_reasons == {}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_reason_stored", [True, False])
 def test_restart_does_not_release_a_hold_whose_reason_is_unchanged(is_reason_stored: bool) -> None:
     sim = start_sim(tiered_settings(IP_A, IP_B))

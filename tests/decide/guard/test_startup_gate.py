@@ -44,7 +44,6 @@ def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     assert "gate-closed" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_missing_agents_raise_only_the_quorum_alert() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote("a1", "up")

@@ -46,7 +46,6 @@ def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(sim) -> None:
     assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
 
 
-@pytest.mark.slow
 def test_network_loss_at_two_of_three_agents_loses_quorum_and_freezes_dns(sim) -> None:
     isolate_agents(sim, "a1", "a2")
     sim.wait(60)
@@ -81,7 +80,6 @@ def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
     assert alert.next.startswith("start the missing agents (a2, a3)")
 
 
-@pytest.mark.slow
 def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
     anchors = (Monitor.from_url(f"ping://{ANCHOR_IPS[0]}"),)
     sim = ControllerSim(
@@ -107,7 +105,6 @@ def test_failed_endpoint_is_withdrawn_immediately_while_anchors_are_reachable(si
     assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
 
 
-@pytest.mark.slow
 def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     sim = ControllerSim(anchored_settings(*ANCHOR_IPS, agents=("a1",))).start()
     sim.vote_all("up")
@@ -131,7 +128,6 @@ def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
 
 
-@pytest.mark.slow
 def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn(sim) -> None:
     """Each is checked at its own time."""
     for down_addresses in (ENDPOINT_IPS[:1], ENDPOINT_IPS, ANCHOR_IPS):
@@ -147,7 +143,6 @@ def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn
     assert len(sim.applied_plans) == 1  # nothing has left since the beginning
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_disputed", [False, True])
 def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool) -> None:
     """Rule 4.2 of `safety.md`: after a start, and while another agent sees the endpoints up."""
@@ -181,7 +176,6 @@ def test_each_failure_waits_for_its_own_check_of_the_anchors(sim) -> None:
     assert sim.dns("www.example.org") == ENDPOINT_IPS[2:]
 
 
-@pytest.mark.slow
 def test_watchdog_does_not_wait_for_slow_anchors() -> None:
     anchors = (Monitor("tcp", ANCHOR_IPS[0], 53, interval_s=60),)
     sim = ControllerSim(
@@ -235,7 +229,6 @@ def reload_with_another_name(sim: ControllerSim, address: str) -> None:
     sim.feed(SettingsChanged(settings(*lbs, anchors=sim.settings.anchors)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("new_address", ["192.0.1.9", "192.0.3.9"])
 def test_reload_neither_ends_nor_renews_the_wait_for_the_anchors(sim, new_address: str) -> None:
     """Rule 4.2 of `safety.md`."""

@@ -40,7 +40,6 @@ def assert_withdrawn_after(sim: ControllerSim, delay_s: float) -> None:
     assert A not in sim.dns(WWW)
 
 
-@pytest.mark.slow
 def test_down_after_continues_with_a_new_port():
     sim = failing_sim(10)
     failed_wall = sim.now.wall - 10
@@ -53,7 +52,6 @@ def test_down_after_continues_with_a_new_port():
     assert_withdrawn_after(sim, 5)
 
 
-@pytest.mark.slow
 def test_withdrawn_address_does_not_wait_for_down_after_again_after_a_restart():
     policy = {"down_after_s": 15, "when_all_down": "fallback", "fallback": (IP_C,)}
     sim = ControllerSim(settings(make_balancer(WWW, A, B, **policy))).start()
@@ -71,7 +69,6 @@ def test_withdrawn_address_does_not_wait_for_down_after_again_after_a_restart():
     assert sim.dns(WWW) == (IP_C,)
 
 
-@pytest.mark.slow
 def test_unknown_health_pauses_down_after_and_never_withdraws():
     sim = failing_sim(14)
     sim.vote_all({A: "unknown"})
@@ -81,7 +78,6 @@ def test_unknown_health_pauses_down_after_and_never_withdraws():
     assert_withdrawn_after(sim, 1)
 
 
-@pytest.mark.slow
 def test_majority_for_the_address_resets_its_clock():
     sim = failing_sim(14)
     sim.vote_all({A: "up"})
@@ -90,7 +86,6 @@ def test_majority_for_the_address_resets_its_clock():
     assert_withdrawn_after(sim, 15)
 
 
-@pytest.mark.slow
 def test_stall_does_not_count_after_a_pause():
     sim = failing_sim(5)
     sim.vote_all({A: "unknown"})
@@ -100,14 +95,12 @@ def test_stall_does_not_count_after_a_pause():
     assert_withdrawn_after(sim, 9.9)
 
 
-@pytest.mark.slow
 def test_down_after_continues_when_the_address_is_removed_and_awaits_its_replacement():
     sim = failing_sim(10)
     sim.feed(SettingsChanged(www(IP_C, B)))
     assert_withdrawn_after(sim, 5)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("absent_s", "remaining_s"), [(60, 5), (600, 15)])
 def test_clock_outlives_its_name_for_ten_minutes(absent_s, remaining_s):
     sim = failing_sim(10)
@@ -127,7 +120,6 @@ def test_follower_keeps_the_clock_for_its_takeover():
     assert_withdrawn_after(sim, 5)
 
 
-@pytest.mark.slow
 def test_down_after_adds_up_over_restarts():
     sim = failing_sim(6.5)
     failed_wall = sim.now.wall - 6.5
@@ -146,7 +138,6 @@ def test_down_after_adds_up_over_restarts():
     assert sim.state.facts.failures == {}
 
 
-@pytest.mark.slow
 def test_stored_clock_ends_with_a_recovery():
     sim = restarted(failing_sim(10.5))
     sim.commit_errors.append("disk full")
@@ -156,14 +147,12 @@ def test_stored_clock_ends_with_a_recovery():
     assert_withdrawn_after(sim, 15)
 
 
-@pytest.mark.slow
 def test_stored_clock_expires_after_ten_minutes_of_downtime():
     sim = restarted(failing_sim(10.5), downtime_s=600)
     sim.vote_all({A: "down", B: "up"})
     assert_withdrawn_after(sim, 15)
 
 
-@pytest.mark.slow
 def test_stored_clock_of_a_lasting_failure_is_renewed_before_it_expires():
     sim = failing_sim(0)
     sim.vote_all({B: "down"})
@@ -189,7 +178,6 @@ def test_normal_failover_stores_no_clock():
     assert not [c for c in changes if isinstance(c, RecordFacts) and "failures" in c.table_names]
 
 
-@pytest.mark.slow
 def test_unknown_health_pauses_up_after():
     sim = ControllerSim(settings(make_balancer(WWW, A, B, up_after_s=10))).start()
     sim.vote_all({A: "down", B: "up"})
@@ -238,7 +226,6 @@ def test_endpoint_is_down_since_its_address_failed(interruption):
     assert view.since_wall == pytest.approx(failed_wall, abs=0.01)
 
 
-@pytest.mark.slow
 def test_outage_alert_knows_a_stored_failure_after_a_restart():
     sim = failing_sim(0)
     sim.holds_writes = True
@@ -250,7 +237,6 @@ def test_outage_alert_knows_a_stored_failure_after_a_restart():
     assert sentence.startswith(f"{A} in {WWW} failed and was withdrawn from DNS")
 
 
-@pytest.mark.slow
 def test_restart_does_not_split_an_outage_of_stored_and_withdrawn_addresses():
     other_lb = make_balancer("api.example.org", "192.0.2.3", "192.0.2.4")
     sim = ControllerSim(settings(make_balancer(WWW, A, B), other_lb)).start()

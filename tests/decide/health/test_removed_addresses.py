@@ -61,7 +61,6 @@ def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
     assert sim.dns(WWW) == (IP_B,)
 
 
-@pytest.mark.slow
 def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first_read() -> None:
     """Rule 3.11 of `safety.md`."""
     sim = ControllerSim(settings(with_empty_source(discovering_balancer()), adopt_existing=True))
@@ -100,7 +99,6 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
     assert sim.dns(WWW) == (IP_D,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "new_lb",
     [make_balancer(WWW, IP_B, IP_C, down_after_s=5), discovering_balancer(IP_B, down_after_s=5)],
@@ -141,7 +139,6 @@ def test_removed_address_keeps_its_own_check() -> None:
     assert f"http://{IP_A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
 
 
-@pytest.mark.slow
 def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() -> None:
     sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer())
@@ -174,7 +171,6 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
     assert sim.dns(WWW) == (IP_B,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_restarted", [False, True])
 def test_removed_address_that_an_unconfirmed_write_may_have_added_is_checked(
     has_restarted: bool,
@@ -212,7 +208,6 @@ def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
     ) == {IP_D}
 
 
-@pytest.mark.slow
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
     leader = serving_sim(discovering_balancer(), IP_A, IP_B)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
@@ -232,7 +227,6 @@ def restart_controller(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSi
     return sim
 
 
-@pytest.mark.slow
 def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
     """Rule 4.10 of `safety.md`."""
     sim = serving_sim(discovering_balancer(IP_A, IP_B))
@@ -248,7 +242,6 @@ def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
     assert restart_controller(sim, discovering_balancer(IP_B)).dns(WWW) == (IP_B,)
 
 
-@pytest.mark.slow
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     """Rule 4.10 of `safety.md`."""
     sim, new_lb = (
@@ -261,7 +254,6 @@ def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in message
 
 
-@pytest.mark.slow
 def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:
     sim = serving_sim(discovering_balancer(IP_C))
     discover_addresses(sim, IP_A, IP_B)
@@ -271,7 +263,6 @@ def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None
     assert restart_controller(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("votes", [{IP_A: "unknown", IP_B: "up"}, {IP_A: "down", IP_B: "down"}])
 def test_restart_keeps_a_removed_address_beside_a_republished_one(votes: dict[str, str]) -> None:
     old_sim = serving_sim(make_balancer(WWW, IP_A, IP_B))

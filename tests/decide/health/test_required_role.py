@@ -20,7 +20,6 @@ PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (IP
 LB = replace(make_balancer(DB_NAME, ROLE_CHECK, *PORT_CHECKS), role="primary")
 
 
-@pytest.mark.slow
 def test_address_without_a_role_check_is_never_added() -> None:
     sim = ControllerSim(settings(LB)).start()
     sim.vote_all("up")
@@ -37,7 +36,6 @@ def test_address_without_a_role_check_is_never_added() -> None:
     assert IP_B not in sim.dns(DB_NAME)
 
 
-@pytest.mark.slow
 def test_published_address_without_a_role_check_stays_until_its_check_fails() -> None:
     sim = ControllerSim(settings(replace(LB, role=None))).start()
     sim.vote_all("up")
@@ -50,7 +48,6 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
     assert sim.dns(DB_NAME) == (IP_A,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failures", "expected_ips"),
     [

@@ -46,7 +46,6 @@ def test_host_name_drains_and_clears_its_address(sim: ControllerSim, subject: st
     assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lb", [None, WWW])
 def test_drain_covers_the_old_and_the_new_address_of_the_host(
     sim: ControllerSim, lb: str | None
@@ -58,7 +57,6 @@ def test_drain_covers_the_old_and_the_new_address_of_the_host(
     assert resolve_to(sim, IP_2, IP_3).dns(WWW) == (IP_1, IP_2, IP_3)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("lb", "expected"), [(None, (IP_1,)), (WWW, (IP_1, IP_2))])
 def test_later_name_inherits_unless_the_command_had_lb(
     sim: ControllerSim, lb: str | None, expected: tuple[str, ...]
@@ -78,7 +76,6 @@ def test_other_port_protocol_or_host_selects_nothing(sim: ControllerSim, subject
     assert "no endpoint matches" in sim.command("drain", subject).sentence
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("written", "subject"),
     [

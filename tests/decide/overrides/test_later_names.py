@@ -35,7 +35,6 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     return vote_and_wait(sim)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command_kind", ["drain", "force-down"])
 def test_later_name_never_publishes_the_address_until_clear(command_kind: CommandKind) -> None:
     sim = start_sim(LB_A)
@@ -80,7 +79,6 @@ def test_override_of_an_earlier_release_does_not_spread() -> None:
     assert (sim.dns(LB_A.name), sim.dns(LB_B.name)) == ((IP_1,), (IP_1, IP_2))
 
 
-@pytest.mark.slow
 def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
@@ -90,14 +88,12 @@ def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
     assert vote_and_wait(vote_and_wait(vote_and_wait(sim))).dns(LB_B.name) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_force_down_has_no_last_resort() -> None:
     sim = start_sim(LB_A)
     sim.command("force-down", IP_2)
     assert IP_2 not in vote_and_wait(reload(sim, LB_A, LB_B), IP_1).dns(LB_B.name)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command_kind", ["clear", "force-up"])
 @pytest.mark.parametrize(("target_lb", "other_lb"), [(LB_A, LB_B), (LB_B, LB_A)])
 def test_command_for_one_name_sticks_and_the_drain_still_spreads(
@@ -114,7 +110,6 @@ def test_command_for_one_name_sticks_and_the_drain_still_spreads(
     ]
 
 
-@pytest.mark.slow
 def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
@@ -123,7 +118,6 @@ def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
     assert reload(sim, lb_without_ip_2, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_configuration_error_does_not_stop_the_spreading() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
@@ -131,7 +125,6 @@ def test_configuration_error_does_not_stop_the_spreading() -> None:
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_newer_force_up_stops_the_drain_left_in_a_removed_name() -> None:
     sim = start_sim(LB_A, LB_B)
     sim.command("drain", IP_2)
@@ -157,7 +150,6 @@ def test_command_for_the_only_name_leaves_later_names_covered(narrow_kind: Comma
     assert (IP_2 in sim.dns(LB_A.name)) == (narrow_kind != "force-down")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("replacement", [None, "drain", "force-up"])
 @pytest.mark.parametrize(
@@ -176,7 +168,6 @@ def test_clear_in_the_last_name_ends_the_override_for_later_names(
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_name_that_temporarily_lacks_the_address_keeps_later_names_covered() -> None:
     sim = start_sim(LB_A, LB_B)
     sim.command("drain", IP_2)
@@ -186,7 +177,6 @@ def test_name_that_temporarily_lacks_the_address_keeps_later_names_covered() -> 
     assert sim.dns(LB_B.name) == sim.dns(LB_C.name) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_clear_of_another_server_leaves_later_names_covered() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
@@ -196,7 +186,6 @@ def test_clear_of_another_server_leaves_later_names_covered() -> None:
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_drain_of_a_site_outlasts_the_clear_of_its_last_address() -> None:
     first, later = (with_sites(lb.name, {IP_1: "ams", IP_2: "fra"}) for lb in (LB_A, LB_B))
     sim = start_sim(first)
@@ -208,7 +197,6 @@ def test_drain_of_a_site_outlasts_the_clear_of_its_last_address() -> None:
     assert not sim.state.operator.overrides
 
 
-@pytest.mark.slow
 def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> None:
     sim = start_sim(LB_A, LB_C)
     sim.command("drain", IP_2)
@@ -224,7 +212,6 @@ def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> 
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_command_is_stored_once_however_many_names_it_covers() -> None:
     sim = start_sim(LB_A, LB_B)
     sim.command("drain", IP_2)
@@ -246,7 +233,6 @@ def test_later_command_replaces_the_expiry_and_says_in_which_names(
     assert vote_and_wait(sim).dns(LB_A.name) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_command_reports_each_override_that_it_replaces() -> None:
     sim = start_sim(LB_A, LB_B, LB_C)
     assert sim.command("drain", IP_1).ok

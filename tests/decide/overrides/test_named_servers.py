@@ -58,7 +58,6 @@ def test_drain_of_an_address_leaves_the_servers_other_address():
     assert published(sim) == {WEB1[0], *WEB2}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("apply", [reload, restart])
 def test_drain_covers_later_addresses_and_names(drained, apply):
     sim = apply(drained, *(named(name, web1=NEW, web2=WEB2) for name in (WWW, API)))
@@ -68,19 +67,16 @@ def test_drain_covers_later_addresses_and_names(drained, apply):
     assert not sim.state.operator.overrides
 
 
-@pytest.mark.slow
 def test_new_address_of_a_drained_server_is_a_last_resort(drained):
     reload(drained, named(WWW, web1=NEW, web2=WEB2))
     assert published(settle(drained, *WEB2)) == {*NEW}
 
 
-@pytest.mark.slow
 def test_retired_server_is_cleared_by_its_former_name(drained):
     assert reload(drained, named(WWW, web2=WEB2)).command("clear", "web1").ok
     assert not drained.state.operator.overrides
 
 
-@pytest.mark.slow
 def test_drains_by_address_survive_the_conversion_and_are_cleared_by_name():
     sim = start(replace(BOTH, server_names=()))
     assert all(sim.command("drain", address).ok for address in WEB1)
@@ -89,7 +85,6 @@ def test_drains_by_address_survive_the_conversion_and_are_cleared_by_name():
     assert not sim.state.operator.overrides
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("apply", [restart, restart_after_older_leader])
 def test_leader_without_the_names_keeps_the_drain_and_points_to_its_file(drained, apply):
     sim = apply(drained, replace(BOTH, server_names=()))
@@ -97,7 +92,6 @@ def test_leader_without_the_names_keeps_the_drain_and_points_to_its_file(drained
     assert "configuration has no [servers] table" in sim.command("drain", "web2").sentence
 
 
-@pytest.mark.slow
 def test_drain_outlasts_a_start_with_an_invalid_group(drained):
     sim = restart(drained, LoadBalancer(WWW, (), fault="configuration error"))
     assert published(reload(sim, named(WWW, web1=NEW, web2=WEB2))) == {*WEB2}
@@ -113,7 +107,6 @@ def test_drain_covers_a_discovered_address(drained):
 RENAMED = named(WWW, app1=WEB1, web2=WEB2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("apply", "cleared_name"), [(reload, "web1"), (restart, "app1")])
 def test_renamed_server_keeps_its_drain_under_both_names(drained, apply, cleared_name):
     sim = apply(drained, RENAMED)
@@ -137,7 +130,6 @@ def test_drain_in_one_name_follows_a_rename():
     assert published(reload(sim, named(WWW, app1=NEW, web2=WEB2))) == {*WEB2}
 
 
-@pytest.mark.slow
 def test_new_machine_with_the_former_name_is_independent(drained):
     reload(drained, RENAMED)
     reload(drained, named(WWW, app1=WEB1, web2=WEB2, web1=NEW))
@@ -145,12 +137,10 @@ def test_new_machine_with_the_former_name_is_independent(drained):
     assert published(settle(drained)) == {*WEB2, *NEW}
 
 
-@pytest.mark.slow
 def test_server_that_takes_over_drained_addresses_keeps_its_own_in_dns(drained):
     assert published(reload(drained, named(WWW, web2=WEB1 + WEB2, web3=NEW))) == {*WEB2, *NEW}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("web1", [(), NEW], ids=["retired", "renumbered"])
 def test_clear_keeps_the_drain_of_the_server_that_reuses_the_addresses(drained, web1):
     reload(drained, named(WWW, web1=web1, web2=WEB2))

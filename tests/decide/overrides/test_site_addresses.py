@@ -37,7 +37,6 @@ def relabelled_sim() -> ControllerSim:
     return reload(sim, RELABELLED)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("change", [reload, restart])
 @pytest.mark.parametrize("new_site", ["fra-1", "ams", ""])
@@ -59,7 +58,6 @@ def test_address_that_joined_the_site_later_is_kept_through_an_absence() -> None
     assert reload(sim, with_sites(WWW, {IP_1: "ams", IP_3: "fra-1"})).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_clear_of_the_address_releases_only_that_address(relabelled_sim: ControllerSim) -> None:
     sim = relabelled_sim
     assert sim.command("clear", IP_2).ok
@@ -74,7 +72,6 @@ def test_clear_of_the_site_releases_its_former_addresses(relabelled_sim: Control
     assert not relabelled_sim.state.operator.overrides
 
 
-@pytest.mark.slow
 def test_repeated_drain_renews_the_former_addresses(relabelled_sim: ControllerSim) -> None:
     sim = relabelled_sim
     assert sim.command("drain", "site:fra", expires_wall=sim.now.wall + 30).addresses == (IP_2,)
@@ -83,7 +80,6 @@ def test_repeated_drain_renews_the_former_addresses(relabelled_sim: ControllerSi
     assert sim.dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_force_up_of_a_former_address_prevails_only_while_it_lasts(
     relabelled_sim: ControllerSim,
 ) -> None:
@@ -113,7 +109,6 @@ def test_force_up_of_a_site_ends_with_the_label() -> None:
     assert settle(reload(sim, RELABELLED), IP_2).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_force_down_of_the_new_site_prevails_over_the_former_sites_drain(
     relabelled_sim: ControllerSim,
 ) -> None:
@@ -124,7 +119,6 @@ def test_force_down_of_the_new_site_prevails_over_the_former_sites_drain(
     assert settle(sim).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [("drain", "force-down"), ("force-down", "drain")])
 def test_force_down_prevails_among_former_sites(kinds: tuple[CommandKind, CommandKind]) -> None:
     sim = start(IN_SITE)
@@ -135,7 +129,6 @@ def test_force_down_prevails_among_former_sites(kinds: tuple[CommandKind, Comman
     assert settle(restart(sim, last_lb), IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_site_is_unmatched_only_while_it_covers_no_address(relabelled_sim: ControllerSim) -> None:
     sim = relabelled_sim
     assert "unmatched" not in active_command_messages(sim.status)[0]
@@ -145,7 +138,6 @@ def test_site_is_unmatched_only_while_it_covers_no_address(relabelled_sim: Contr
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("first_lb", "second_lb"), [(None, WWW), (WWW, None)])
 def test_repeated_drain_with_another_scope_extends_the_former_addresses(
     first_lb: str | None, second_lb: str | None

@@ -89,7 +89,6 @@ ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
 for_reload_and_restart = pytest.mark.parametrize("change", [reload, restart_controller])
 
 
-@pytest.mark.slow
 @for_each_override_kind
 @for_reload_and_restart
 @pytest.mark.parametrize(
@@ -125,7 +124,6 @@ def test_force_up_stays_with_its_check() -> None:
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_2, NEW_URL])
 def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
     sim = start_sim(www_lb(OLD_URL))
@@ -136,7 +134,6 @@ def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> 
     assert [key for key in sim.state.operator.overrides if key[0] == WWW] == [(WWW, NEW_URL)]
 
 
-@pytest.mark.slow
 def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
     sim = start_sim(www_lb(OLD_URL, TLS_URL))
     sim.command("drain", OLD_URL)
@@ -144,7 +141,6 @@ def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
     assert vote_and_settle(sim).dns(WWW) == reload(sim, www_lb(TLS_URL)).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_clear_of_a_url_ends_only_that_override() -> None:
     sim = start_sim(www_lb(OLD_URL, TLS_URL))
     sim.command("drain", OLD_URL, user="eve")
@@ -160,7 +156,6 @@ def test_clear_of_a_url_ends_only_that_override() -> None:
     assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
@@ -168,7 +163,6 @@ def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
     assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", OLD_URL)
@@ -177,7 +171,6 @@ def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
     assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "lb", [www_lb(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
 )
@@ -190,7 +183,6 @@ def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
     assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
     def shown_override_subjects() -> list[str | None]:
         endpoint_views = sim.status.loadbalancers[WWW].endpoints[1:]
@@ -206,7 +198,6 @@ def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
     assert shown_override_subjects() == [OLD_URL, OLD_URL]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "checks_per_reload", [[[NEW_URL]], [[], [OLD_URL]], [[], [NEW_URL], [OLD_URL]]]
 )
@@ -219,7 +210,6 @@ def test_drain_of_the_same_server_has_no_last_resort(checks_per_reload: list[lis
     assert "address-reused" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 @for_reload_and_restart
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
     change: ApplyConfig,
@@ -248,7 +238,6 @@ def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning
     assert sim.dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_configuration_error_is_not_an_absence() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
@@ -256,7 +245,6 @@ def test_configuration_error_is_not_an_absence() -> None:
     assert vote_and_settle(reload(sim, www_lb(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("url_at_upgrade", "expects_warning"), [(OLD_URL, False), (NEW_URL, True)])
 def test_override_of_an_earlier_release_follows_its_address(
     url_at_upgrade: str, expects_warning: bool
@@ -275,7 +263,6 @@ def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_ef
     assert start_sim(www_lb(NEW_URL), drain_override, force_override).dns(WWW) == (IP_1, IP_2)
 
 
-@pytest.mark.slow
 @for_each_override_kind
 def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
     sim = reload(start_sim(www_lb(OLD_URL)), www_lb(IP_3))
@@ -284,7 +271,6 @@ def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind)
     assert vote_and_settle(sim).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("pause")
@@ -294,7 +280,6 @@ def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement()
     assert vote_and_settle(sim).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     sim = start_sim(www_lb(replace(make_endpoint(OLD_URL), site="fra")))
     assert sim.command("drain", "site:fra").ok
@@ -303,7 +288,6 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     assert active_command_messages(reload(sim, www_lb()).status)[0]["unmatched"]
 
 
-@pytest.mark.slow
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     def discovering_lb(source_name: str, port: int) -> LoadBalancer:
         source = EndpointSource(source_name, (make_endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
@@ -318,7 +302,6 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     assert vote_and_settle(sim).dns(WWW) == vote_and_settle(sim, IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
     sim = start_sim(cname_lb(80))
     assert sim.command("force-down", "tcp://a.example.net:80").ok
@@ -375,7 +358,6 @@ def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "lb_at_upgrade", "later_lb", "expects_warning"),
     [
@@ -397,7 +379,6 @@ def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_rep
     assert not is_flagged_as_reused(vote_and_settle(sim), old_override.target)
 
 
-@pytest.mark.slow
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
     sim = start_sim(auto_check_lb())
     assert sim.command("drain", IP_2).ok
@@ -408,7 +389,6 @@ def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -
     assert vote_and_settle(sim, IP_1).dns(WWW) == (IP_2,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "old_lb", "new_lb"),
     [(IP_2, auto_check_lb(), www_lb(NEW_URL)), (CDN_HOST, cname_lb(80), cname_lb(8080))],
@@ -423,7 +403,6 @@ def test_force_up_stored_by_address_stays_with_its_check(
     assert override_of(reload(sim, old_lb), address) is not None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "initial_lb", [www_lb(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
 )

@@ -62,7 +62,6 @@ def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     assert "no longer drained by Kubernetes (node node-2)" in sim.status.changes[0].reason
 
 
-@pytest.mark.slow
 def test_cordons_neither_need_nor_use_up_the_withdrawal_limit() -> None:
     sim = published_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.5)
     report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_B))
@@ -88,7 +87,6 @@ def test_last_node_stays_without_bringing_back_those_drained_earlier() -> None:
     )
 
 
-@pytest.mark.slow
 def test_last_node_stays_until_its_replacement_is_healthy() -> None:
     sim = published_sim(IP_A)
     report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_A,))
@@ -109,7 +107,6 @@ def test_last_node_stays_while_its_health_is_unknown(when_all_down: str) -> None
     assert published_ips(sim) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_cordoned_node_returns_only_while_all_others_are_down() -> None:
     sim = published_sim(IP_A, IP_B)
     report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
@@ -121,7 +118,6 @@ def test_cordoned_node_returns_only_while_all_others_are_down() -> None:
     assert published_ips(sim) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
     sim = published_sim(IP_A, IP_B, failback="manual")
     report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
@@ -132,7 +128,6 @@ def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
     assert (published_ips(sim), endpoint_view(sim, IP_B).flap_count) == ((IP_A, IP_B), 0)
 
 
-@pytest.mark.slow
 def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
     sim = published_sim(IP_A, IP_B)
     report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
@@ -161,7 +156,6 @@ def test_cordons_stop_at_min_published_until_a_replacement_is_healthy(min_publis
     assert (published_ips(sim), sim.alert_kinds()) == ((IP_B, IP_D), [])
 
 
-@pytest.mark.slow
 def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -> None:
     sim = published_sim(IP_A, IP_B, IP_C, min_published=2)
     sim.vote_all({IP_A: "down"})
@@ -173,7 +167,6 @@ def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -
     assert published_ips(sim) == (IP_B,)
 
 
-@pytest.mark.slow
 def test_cordon_does_not_remove_the_last_healthy_address_of_an_ip_version() -> None:
     ipv6_a, ipv6_b = "2001:db8::1", "2001:db8::2"
     sim = published_sim(IP_A, IP_B, ipv6_a, ipv6_b)

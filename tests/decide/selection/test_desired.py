@@ -7,8 +7,6 @@ from collections.abc import Collection, Sequence
 from itertools import product
 from typing import NamedTuple
 
-import pytest
-
 from dnslb.decide.selection.desired import ADDRESS_RULES, CNAME_RULES, choose_addresses
 from dnslb.decide.selection.inputs import (
     AddressCandidate,
@@ -144,7 +142,6 @@ def test_explanation_names_a_published_address_of_unknown_health() -> None:
     )
 
 
-@pytest.mark.slow
 def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn() -> None:
     states: list[AddressState] = ["healthy", "unhealthy", "unknown", "drained", "forced-down"]
     variants_per_address = [

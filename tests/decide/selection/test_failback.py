@@ -38,7 +38,6 @@ def test_the_first_publication_needs_no_approval() -> None:
     assert start_sim(IP_A, IP_B).dns(WWW) == (IP_A, IP_B)
 
 
-@pytest.mark.slow
 def test_recovered_endpoint_is_held_until_approved() -> None:
     sim = start_sim(IP_A, IP_B)
     fail_and_recover(sim, IP_A)
@@ -56,7 +55,6 @@ def test_recovered_endpoint_is_held_until_approved() -> None:
     assert sim.dns(WWW) == (IP_B,), "each death needs an approval of its own"
 
 
-@pytest.mark.slow
 def test_an_address_that_never_left_dns_needs_no_approval() -> None:
     sim = start_sim(IP_A, IP_B, min_published=2)
     fail_and_recover(sim, IP_A)
@@ -68,7 +66,6 @@ def test_an_address_that_never_left_dns_needs_no_approval() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B), "an operator took it out, not a verdict"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_A, WWW, f"tcp://{IP_A}:80", "site:fra"])
 def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None:
     sim = start_sim(site_endpoint("fra", IP_A), site_endpoint("ams", IP_B))
@@ -78,7 +75,6 @@ def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
-@pytest.mark.slow
 def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
     sim = start_sim(
         site_endpoint("fra", IP_A), site_endpoint("fra", IP_B), site_endpoint("ams", IP_C, 1)
@@ -92,7 +88,6 @@ def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
-@pytest.mark.slow
 def test_recovered_standby_needs_no_approval() -> None:
     """Its recovery changes nothing in DNS, and a later failover needs all healthy addresses."""
     sim = start_sim(
@@ -115,7 +110,6 @@ def test_recovered_standby_needs_no_approval() -> None:
     assert sim.dns(WWW) == (IP_B, IP_C)
 
 
-@pytest.mark.slow
 def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy() -> None:
     sim = start_sim(IP_A, IP_B)
     fail_and_recover(sim, IP_A)
@@ -154,7 +148,6 @@ def test_held_failback_survives_restart_and_leader_change() -> None:
     assert successor.held_ids() == sim.held_ids()
 
 
-@pytest.mark.slow
 def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:
     sim = start_sim(IP_A, IP_B)
     fail_and_recover(sim, IP_A)

@@ -72,7 +72,6 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
     assert (sim.dns(WWW), sim.held_ids()) == ((IP_B,), [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("vote_rounds", "is_adopted"),
     [
@@ -189,7 +188,6 @@ def sim_restarted_with_primary_down() -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", IP_B), ("down", IP_D)])
 def test_existing_name_waits_for_its_other_primary_after_a_start(
     primary_vote: str, expected_ip: str
@@ -202,7 +200,6 @@ def test_existing_name_waits_for_its_other_primary_after_a_start(
     assert written_values(sim) == [(expected_ip,)]
 
 
-@pytest.mark.slow
 def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
     sim = sim_restarted_with_primary_down()
     sim.wait(4.9)
@@ -211,7 +208,6 @@ def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
     assert sim.dns(WWW) == (IP_D,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", [("drain", IP_A), ("force-down", IP_A), ("force-up", IP_D)])
 def test_wait_after_a_start_does_not_delay_an_override(command: tuple[str, str]) -> None:
     sim = sim_restarted_with_primary_down()

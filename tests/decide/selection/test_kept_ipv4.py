@@ -52,7 +52,6 @@ def test_record_survives_every_order_of_failure_and_recovery(
                 assert sim.dns(NAME), (order, address, vote)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("min_published", [1, 3, 0.5])
 def test_blocked_ipv4_checks_keep_every_record_and_page_once(min_published: float) -> None:
     sim = healthy_sim(settings_of((*PRIMARY, *STANDBY), names=3, min_published=min_published))
@@ -63,7 +62,6 @@ def test_blocked_ipv4_checks_keep_every_record_and_page_once(min_published: floa
     assert not any("no A record" in alert.sentence for alert in sim.status.attention)
 
 
-@pytest.mark.slow
 def test_withdrawn_address_stays_out_until_it_can_replace_the_kept_one() -> None:
     sim = healthy_sim(settings_of((*PRIMARY, OTHER_V4), up_after_s=2))
     sim.vote_all({OTHER_V4: "down"})
@@ -83,7 +81,6 @@ def test_record_follows_the_ipv6_addresses_away_from_a_failed_standby() -> None:
     assert published(sim) == PRIMARY
 
 
-@pytest.mark.slow
 def test_fallback_replaces_only_the_ipv4_addresses_and_stays_while_they_are_unknown() -> None:
     sim = healthy_sim(settings_of(PRIMARY, **FALLBACK))
     for vote in ("down", "unknown"):
@@ -141,7 +138,6 @@ def test_removed_address_stays_with_a_warning_while_its_replacement_fails() -> N
     assert (published(sim), critical_kinds(sim)) == ((OTHER_V4, PRIMARY_V6), {"family-down"})
 
 
-@pytest.mark.slow
 def test_drain_of_a_removed_address_does_not_publish_its_failed_replacement() -> None:
     sim = healthy_sim(settings_of(PRIMARY))
     replace_ipv4_address(sim)

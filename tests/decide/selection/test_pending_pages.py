@@ -85,7 +85,6 @@ def alerts(sim: ControllerSim, severity: str = "critical") -> list[str]:
     return [alert.kind for alert in sim.status.attention if alert.severity == severity]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_first_start", [True, False])
 def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bool) -> None:
     sim = first_start() if is_first_start else restarted()
@@ -97,7 +96,6 @@ def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bo
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 
 
-@pytest.mark.slow
 def test_failed_server_leaves_once_a_majority_agrees() -> None:
     sim = restarted()
     report_ports(sim, C, agents=slice(1))
@@ -109,14 +107,12 @@ def test_failed_server_leaves_once_a_majority_agrees() -> None:
     assert not alerts(sim)
 
 
-@pytest.mark.slow
 def test_pending_vote_of_an_older_agent_prevents_no_failover() -> None:
     sim = restarted()
     report_ports(sim, C, page_reason=Reason("other", "not checked yet"))
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_standby_is_published_only_when_the_primary_fails() -> None:
     sim = restarted(STANDBYS)
     report_ports(sim, seconds=30)
@@ -125,14 +121,12 @@ def test_standby_is_published_only_when_the_primary_fails() -> None:
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 def test_dual_stack_name_moves_to_its_standby_in_both_families() -> None:
     sim = restarted({A: 0, A6: 0, B: 1, B6: 1})
     report_ports(sim, A)
     assert sim.status.loadbalancers[WWW].published == (B, B6)
 
 
-@pytest.mark.slow
 def test_open_port_does_not_bring_back_a_failed_page() -> None:
     sim = restarted(STANDBYS, failed=(A,))
     report_ports(sim, seconds=20)
@@ -141,7 +135,6 @@ def test_open_port_does_not_bring_back_a_failed_page() -> None:
     assert sim.dns(WWW) == (C,)
 
 
-@pytest.mark.slow
 def test_address_that_never_passed_is_no_alternative_and_the_failure_pages() -> None:
     sim = restarted({A: 0, B: 1}, never_passed=(B,))
     report_ports(sim, A, seconds=35)
@@ -149,7 +142,6 @@ def test_address_that_never_passed_is_no_alternative_and_the_failure_pages() -> 
     assert alerts(sim) == ["failover-blocked"]
 
 
-@pytest.mark.slow
 def test_address_with_one_down_vote_is_no_alternative() -> None:
     sim = restarted()
     report_ports(sim, agents=slice(1), page_vote=DOWN, seconds=1)
@@ -157,7 +149,6 @@ def test_address_with_one_down_vote_is_no_alternative() -> None:
     assert sim.dns(WWW) == (A, B, C)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reason", [STALE_RESULT, Reason("not-checked"), Reason("unsupported")])
 def test_page_that_cannot_be_checked_is_not_pending(reason: Reason) -> None:
     sim = restarted()
@@ -166,7 +157,6 @@ def test_page_that_cannot_be_checked_is_not_pending(reason: Reason) -> None:
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 
 
-@pytest.mark.slow
 def test_open_ports_do_not_end_a_total_outage() -> None:
     sim = restarted(failed=(A, B, C))
     report_ports(sim, C, seconds=60)
@@ -174,7 +164,6 @@ def test_open_ports_do_not_end_a_total_outage() -> None:
     assert alerts(sim)
 
 
-@pytest.mark.slow
 def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
     sim = restarted()
     sim.holds_writes = True
@@ -184,7 +173,6 @@ def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
     assert not sim.command("drain", A).ok
 
 
-@pytest.mark.slow
 def test_agents_without_anchors_withdraw_nothing() -> None:
     sim = restarted(anchors=(Monitor("tcp", ANCHOR, 443),))
     report_ports(sim, C, ANCHOR, seconds=20)
@@ -193,7 +181,6 @@ def test_agents_without_anchors_withdraw_nothing() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_guard_still_holds_the_withdrawal() -> None:
     sim = restarted(guard=replace(settings().guard, max_withdraw_total=0.0, total_from=1))
     report_ports(sim, C, seconds=35)
@@ -202,7 +189,6 @@ def test_guard_still_holds_the_withdrawal() -> None:
     assert alerts(sim)
 
 
-@pytest.mark.slow
 def test_failover_in_progress_needs_no_attention() -> None:
     sim = restarted()
     sim.holds_writes = True
@@ -212,7 +198,6 @@ def test_failover_in_progress_needs_no_attention() -> None:
     assert not alerts(sim, "warning")
 
 
-@pytest.mark.slow
 def test_failure_without_an_alternative_warns_at_once() -> None:
     sim = restarted({A: 0, B: 1}, never_passed=(B,))
     report_ports(sim, seconds=20)
@@ -220,7 +205,6 @@ def test_failure_without_an_alternative_warns_at_once() -> None:
     assert "unknown" in alerts(sim, "warning")
 
 
-@pytest.mark.slow
 def test_down_vote_without_a_majority_is_reported_while_pages_are_pending() -> None:
     sim = restarted()
     for _ in range(35):
@@ -230,7 +214,6 @@ def test_down_vote_without_a_majority_is_reported_while_pages_are_pending() -> N
     assert "possibly-down" in alerts(sim, "warning")
 
 
-@pytest.mark.slow
 def test_stuck_write_pages_in_time() -> None:
     sim = restarted()
     sim.holds_writes = True
@@ -264,7 +247,6 @@ def test_detected_checks_share_a_commit_until_an_address_fails() -> None:
     assert sim.dns(second) == (A,)
 
 
-@pytest.mark.slow
 def test_address_whose_role_is_not_checked_is_no_alternative() -> None:
     old = restarted(STANDBYS)
     lb = replace(old.settings.by_name[WWW], role="primary")
@@ -280,7 +262,6 @@ def report_first_server(sim: ControllerSim, https: str, http: str, *, seconds: i
         sim.wait(1, keep_fresh=False)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("https", "http", "protocol"),
     [
@@ -299,7 +280,6 @@ def test_restart_between_detection_checks_does_not_weaken_the_check(
     assert sim.state.checkpoint.checks[WWW].check.protocol == protocol
 
 
-@pytest.mark.slow
 def test_wait_for_a_server_without_https_pages_nobody() -> None:
     sim = first_start()
     sim.publish(WWW, A, B, C)

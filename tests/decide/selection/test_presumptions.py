@@ -60,7 +60,6 @@ def test_presumption_withdraws_an_address_that_has_an_alternative(priority: int)
     assert "presumed down" in explanation(sim)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reason", [TIMEOUT, None])  # A large report omits some reasons.
 def test_manual_failback_waits_for_the_failure_of_its_own_check(reason: Reason | None) -> None:
     sim = started({A: 0, B: 1}, failback="manual")
@@ -70,7 +69,6 @@ def test_manual_failback_waits_for_the_failure_of_its_own_check(reason: Reason |
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 def test_last_undrained_address_stays_until_the_override_ends(kind: CommandKind) -> None:
     sim = started({A: 0, B: 0}, when_all_down="none")
@@ -82,7 +80,6 @@ def test_last_undrained_address_stays_until_the_override_ends(kind: CommandKind)
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 def test_presumed_address_returns_when_the_last_alternative_of_its_family_fails() -> None:
     sim = started({A: 0, B: 0, B6: 0})
     report(sim, {A: PRESUMED_DOWN}, seconds=70)
@@ -91,7 +88,6 @@ def test_presumed_address_returns_when_the_last_alternative_of_its_family_fails(
     assert sim.dns(WWW) == (A,)
 
 
-@pytest.mark.slow
 def test_address_stays_until_its_standby_has_completed_up_after() -> None:
     sim = started({A: 0, B: 1}, up_after_s=20.0)
     report(sim, {B: TIMEOUT})
@@ -101,7 +97,6 @@ def test_address_stays_until_its_standby_has_completed_up_after() -> None:
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 def test_new_process_does_not_publish_a_presumed_address_again() -> None:
     old = started({A: 0, B: 1})
     report(old, {A: PRESUMED_DOWN})

@@ -73,7 +73,6 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
     assert sim.status.loadbalancers[DB_NAME].state == "healthy"
 
 
-@pytest.mark.slow
 def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
     sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
@@ -86,7 +85,6 @@ def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
     assert sim.status.loadbalancers[DB_NAME].state == "healthy"
 
 
-@pytest.mark.slow
 def test_replicas_with_unknown_health_are_not_demoted_to_standby() -> None:
     sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))

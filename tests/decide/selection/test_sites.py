@@ -26,7 +26,6 @@ def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
     www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(
@@ -50,7 +49,6 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
     assert sim.dns(WWW) == (FRA_IP_1, AMS_IP_1)
 
 
-@pytest.mark.slow
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
     www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(www_lb, make_balancer(API, site_endpoint("fra", FRA_IP_2)))

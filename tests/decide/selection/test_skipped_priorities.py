@@ -26,7 +26,6 @@ from tests.decide.dual_stack import (
 )
 
 
-@pytest.mark.slow
 def test_whole_name_moves_when_the_primary_loses_ipv4_and_returns_with_it() -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY, names=10))
     sim.vote_all({PRIMARY_V4: "down"})
@@ -41,7 +40,6 @@ def test_whole_name_moves_when_the_primary_loses_ipv4_and_returns_with_it() -> N
     assert (published(sim), sim.alert_kinds()) == (PRIMARY, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("family_count", [1, 2])
 def test_override_and_its_end_need_no_approval(kind: CommandKind, family_count: int) -> None:
@@ -53,7 +51,6 @@ def test_override_and_its_end_need_no_approval(kind: CommandKind, family_count: 
     assert (published(sim), sim.alert_kinds()) == (primary, [])
 
 
-@pytest.mark.slow
 def test_end_of_a_drain_needs_no_approval_after_a_restart() -> None:
     old = healthy_sim(settings_of([PRIMARY_V4], [STANDBY_V4], names=10))
     assert old.command("drain", PRIMARY_V4).ok
@@ -90,7 +87,6 @@ def test_name_moves_only_to_gain_ipv4(votes: dict[str, str], expected: tuple[str
     assert published(sim) == expected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unknown", [[PRIMARY_V4], [STANDBY_V4], STANDBY, [*PRIMARY, *STANDBY]])
 def test_unknown_health_does_not_move_the_name_back(unknown: list[str]) -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY))
@@ -189,7 +185,6 @@ def test_cordon_moves_the_name_but_never_takes_its_last_ipv4_address(
     assert published(sim) == expected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("min_published", [2, 0.5])
 def test_watchdog_applies_min_published_to_the_standby(min_published: float) -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY, min_published=min_published))
@@ -199,7 +194,6 @@ def test_watchdog_applies_min_published_to_the_standby(min_published: float) -> 
     assert "failover-blocked" in sim.alert_kinds()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failed_address", "expected"),
     [(None, {PRIMARY_V6}), (PRIMARY_V4, set(STANDBY)), (PRIMARY_V6, set(STANDBY))],

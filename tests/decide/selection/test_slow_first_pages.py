@@ -33,7 +33,6 @@ def report_pages(sim: ControllerSim, names: list[str], failure: Reason | None) -
         sim.feed(ReportArrived(report))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "result_count", "overdue_s"),
     [

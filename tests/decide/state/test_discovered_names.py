@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
-
 from dnslb.decide.events_and_actions import (
     EndpointsDiscovered,
     FindZones,
@@ -98,7 +96,6 @@ def test_configured_name_wins_at_once():
     ] == [IP_C]
 
 
-@pytest.mark.slow
 def test_edited_source_keeps_its_addresses_until_it_has_been_read():
     sim, edited_source = two_cluster_sim(), "k8s://*/ingresses?site=ber"
     sim.feed(SettingsChanged(settings(name_tables=(make_name_table(edited_source, AMS_SOURCE),))))
@@ -131,7 +128,6 @@ def test_declarations_outlast_their_table_only_for_names_with_records():
     assert list(sim.state.checkpoint.found) == [DECLARED + WEB_NAME]
 
 
-@pytest.mark.slow
 def test_active_configuration_has_the_table_and_not_its_names():
     sim = two_cluster_sim(digest="ab")
     assert list(sim.state.checkpoint.precedent.prints) == [f'discover."{DOMAIN}"']
@@ -139,7 +135,6 @@ def test_active_configuration_has_the_table_and_not_its_names():
     assert sim.dns(f"api.{DOMAIN}") == (IP_C,)
 
 
-@pytest.mark.slow
 def test_new_name_does_not_reevaluate_the_names_before_it():
     sim = two_cluster_sim()
     sim.wait(60)

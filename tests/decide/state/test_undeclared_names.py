@@ -24,6 +24,8 @@ from tests.doubles.name_tables import (
     stored_declarations,
 )
 
+pytestmark = pytest.mark.slow
+
 NAMES = WEB, API, SHOP, BLOG = [f"{label}.{DOMAIN}" for label in ("web", "api", "shop", "blog")]
 IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 NAME_TABLE = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
@@ -70,7 +72,6 @@ def released_name_alert(sim, name=WEB):
     return alert.severity, alert.sentence
 
 
-@pytest.mark.slow
 def test_records_are_deleted_after_the_time_and_nothing_is_left():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -89,7 +90,6 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
     assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
 
 
-@pytest.mark.slow
 def test_name_stays_without_delete_after_and_if_that_is_set_later():
     sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE))
     undeclare(sim, WEB)
@@ -99,7 +99,6 @@ def test_name_stays_without_delete_after_and_if_that_is_set_later():
     assert (published_names(sim), released_name_alert(sim)[0]) == (NAMES, "warning")
 
 
-@pytest.mark.slow
 def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     sim = start_sim(adopted_names=[WEB])
     sim.publish(WEB)
@@ -112,7 +111,6 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     assert "known to have created" in released_name_alert(sim)[1]
 
 
-@pytest.mark.slow
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
     report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_B)))
@@ -134,7 +132,6 @@ def wait_for_write_with_slow_commits(sim):
     raise AssertionError("nothing was written")
 
 
-@pytest.mark.slow
 def test_origin_outlasts_a_leader_change_directly_after_the_creation():
     sim = start_sim()
     name = f"new.{DOMAIN}"
@@ -148,7 +145,6 @@ def test_origin_outlasts_a_leader_change_directly_after_the_creation():
     assert "until dnslb deletes them" in released_name_alert(sim, name)[1]
 
 
-@pytest.mark.slow
 def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
     sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0))
     undeclare(sim, WEB)
@@ -175,7 +171,6 @@ def test_addresses_of_a_deleted_name_expire_although_a_released_name_stores_them
     assert storing_names() == []
 
 
-@pytest.mark.slow
 def test_externally_edited_rrset_is_not_deleted():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -185,7 +180,6 @@ def test_externally_edited_rrset_is_not_deleted():
     assert any("no longer owns its records" in message for _, message in sim.log)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("scope", [(), ("example.org",)])
 def test_deletion_waits_for_a_pause(scope):
     sim = start_sim()
@@ -198,7 +192,6 @@ def test_deletion_waits_for_a_pause(scope):
     assert published_names(sim) == NAMES[1:]
 
 
-@pytest.mark.slow
 def test_declaring_the_name_again_restarts_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -209,7 +202,6 @@ def test_declaring_the_name_again_restarts_the_time():
     assert published_names(sim) == NAMES
 
 
-@pytest.mark.slow
 def test_time_survives_a_restart():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -220,7 +212,6 @@ def test_time_survives_a_restart():
     assert published_names(sim) == NAMES[1:]
 
 
-@pytest.mark.slow
 def test_wall_clock_does_not_shorten_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -235,7 +226,6 @@ def test_wall_clock_does_not_shorten_the_time():
     assert published_names(sim) == NAMES[1:]
 
 
-@pytest.mark.slow
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -247,7 +237,6 @@ def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
-@pytest.mark.slow
 def test_readings_of_an_earlier_lease_do_not_count():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -263,7 +252,6 @@ def test_readings_of_an_earlier_lease_do_not_count():
 FAULTY_TABLE = replace(NAME_TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "changed_settings",
     [
@@ -286,7 +274,6 @@ def test_nothing_is_deleted_under_another_table(changed_settings):
     assert published_names(sim) == NAMES
 
 
-@pytest.mark.slow
 def test_name_that_was_configured_meanwhile_is_kept():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -301,7 +288,6 @@ def test_name_that_was_configured_meanwhile_is_kept():
     assert published_names(sim) == NAMES
 
 
-@pytest.mark.slow
 def test_name_of_a_removed_source_is_kept():
     sim = start_sim()
     sim.feed(
@@ -312,7 +298,6 @@ def test_name_of_a_removed_source_is_kept():
     assert (published_names(sim), sim.held_ids()) == (NAMES, [])
 
 
-@pytest.mark.slow
 def test_half_of_the_names_need_no_approval_nor_do_later_ones():
     sim = start_sim()
     undeclare(sim, WEB, API)
@@ -322,7 +307,6 @@ def test_half_of_the_names_need_no_approval_nor_do_later_ones():
     assert published_names(sim) == [BLOG]
 
 
-@pytest.mark.slow
 def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     sim = start_sim()
     for name in (WEB, API, SHOP):
@@ -350,7 +334,6 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     assert not sim.state.operator.dropped
 
 
-@pytest.mark.slow
 def test_held_deletion_ends_when_the_names_return():
     sim = start_sim()
     undeclare(sim, *NAMES)
@@ -361,7 +344,6 @@ def test_held_deletion_ends_when_the_names_return():
     assert (published_names(sim), sim.held_ids(), sim.alert_kinds()) == (NAMES, [], [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("absent_s", [0, 700])
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
@@ -378,7 +360,6 @@ def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     assert sim.dns(WEB) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_drain_covers_a_name_that_is_declared_later():
     sim, new_name = start_sim(), f"new.{DOMAIN}"
     report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IP_B)))
@@ -387,7 +368,6 @@ def test_drain_covers_a_name_that_is_declared_later():
     assert sim.dns(new_name) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_leader_with_another_delete_after_is_not_blamed_for_a_total_outage():
     other_table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0)
     old_settings = settings(name_tables=(other_table,), digest="old")

@@ -38,7 +38,6 @@ def restarted(old: ControllerSim, votes: dict[str, str]) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ipv6_vote", ["up", "down"])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_unknown_ipv4_pages_after_a_minute(ipv6_vote: str, restarts: bool) -> None:
@@ -75,7 +74,6 @@ def test_page_does_not_resolve_while_ipv4_is_unknown(kind: str) -> None:
     assert unresolved_reason(sim.status, AlertKey(kind, NAME), frozenset()) == ""
 
 
-@pytest.mark.slow
 def test_unknown_ipv6_raises_one_warning_for_all_names() -> None:
     sim = healthy_sim(settings_of(PRIMARY, names=5))
     sim.vote_all({PRIMARY_V6: "unknown"})
@@ -89,7 +87,6 @@ def test_unknown_ipv6_raises_one_warning_for_all_names() -> None:
     assert urgent_alerts(sim) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("delay_s", "has_warning"), [(0, False), (30, True)])
 def test_unknown_ipv4_neither_raises_nor_resolves_the_ipv6_warning(
     delay_s: float, has_warning: bool
@@ -110,7 +107,6 @@ def test_ipv6_checks_that_have_never_worked_raise_nothing() -> None:
     assert (published(sim), urgent_alerts(sim)) == (PRIMARY, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unknown_address", PRIMARY)
 def test_ipv4_outage_continues_its_page_when_a_family_becomes_unknown(unknown_address: str) -> None:
     sim = healthy_sim(settings_of(PRIMARY))
@@ -123,7 +119,6 @@ def test_ipv4_outage_continues_its_page_when_a_family_becomes_unknown(unknown_ad
     assert AlertKey("family-down", NAME) in problems_by_key(sim.status)[BLOCKED].continues
 
 
-@pytest.mark.slow
 def test_deadline_begins_when_an_ipv4_alternative_can_take_over() -> None:
     sim = healthy_sim(settings_of((*PRIMARY, OTHER_V4), up_after_s=40))
     sim.wait(40)

@@ -21,6 +21,8 @@ from dnslb.model.state.stored_state import RecordDecisions
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
+pytestmark = pytest.mark.slow
+
 SHARED_IP = "192.0.2.1"
 ZONE_COUNT = 130
 
@@ -52,7 +54,6 @@ def make_report_event(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
-@pytest.mark.slow
 def test_withdrawals_complete_despite_repeated_stalls() -> None:
     """If planning restarted after each stall, nothing would ever be written."""
     sim = many_zones_sim()
@@ -66,7 +67,6 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     assert published_count(sim) == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("withdrawal_limit", [0.1, 0.5])
 def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     withdrawal_limit: float,
@@ -76,7 +76,6 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     assert ZONE_COUNT - published_count(sim) == round(withdrawal_limit * 2 * ZONE_COUNT)
 
 
-@pytest.mark.slow
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     sim = many_zones_sim()
     sim.controller.step(make_report_event(sim), sim.now)
@@ -88,7 +87,6 @@ def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> No
     assert published_count(sim) == 0
 
 
-@pytest.mark.slow
 def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> None:
     """The writes are planned and wait for the store. When it responds, only some of the names have
     been evaluated again.
@@ -104,7 +102,6 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     assert not [change for change in sim.status.changes if change.state == "pending"]
 
 
-@pytest.mark.slow
 def test_many_writes_share_one_state_store_record() -> None:
     """Each record carries the whole memory of the guard."""
     sim = many_zones_sim()
@@ -116,7 +113,6 @@ def test_many_writes_share_one_state_store_record() -> None:
     assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 1
 
 
-@pytest.mark.slow
 def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are queried, and the address may recover soon."""
     sim = many_zones_sim()
@@ -131,7 +127,6 @@ def test_name_server_responses_do_not_delay_writes() -> None:
     assert published_count(sim) == 0
 
 
-@pytest.mark.slow
 def test_second_failure_of_a_written_name_does_not_wait_for_other_zones() -> None:
     zones = tuple(f"z{i}.example" for i in range(260))
     lbs = [make_balancer(zone, SHARED_IP, "192.0.2.2", "192.0.2.3") for zone in zones]
@@ -150,7 +145,6 @@ def test_second_failure_of_a_written_name_does_not_wait_for_other_zones() -> Non
     assert plan.changes[0].after.values == ("192.0.2.3",)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("zone_count", "is_planned_again"), [(3, True), (20, False)])
 def test_slow_commit_does_not_discard_the_plans_of_many_zones(
     zone_count: int, is_planned_again: bool

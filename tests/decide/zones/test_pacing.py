@@ -12,6 +12,8 @@ from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
+pytestmark = pytest.mark.slow
+
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 CALL_LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
 CALLS_PER_READ = 5
@@ -55,7 +57,6 @@ def saturated_sim(names: list[str]) -> MeteredSim:
     return sim
 
 
-@pytest.mark.slow
 def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
     names = [f"www.{zone}" for zone in ZONES]
     sim = saturated_sim(names)
@@ -66,7 +67,6 @@ def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
-@pytest.mark.slow
 def test_large_repair_is_spread_over_several_writes() -> None:
     names = [f"host{n}.{ZONES[0]}" for n in range(80)]
     sim = saturated_sim(names)
@@ -77,7 +77,6 @@ def test_large_repair_is_spread_over_several_writes() -> None:
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
-@pytest.mark.slow
 def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.publish(LAST_NAME, IP_C, IP_D, ttl=9)
@@ -86,7 +85,6 @@ def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None
     assert sim.dns(LAST_NAME) == (IP_D,)
 
 
-@pytest.mark.slow
 def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.refuse_reads("HTTP 429")
@@ -98,7 +96,6 @@ def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> Non
     assert sim.dns(LAST_NAME) == (IP_D,)
 
 
-@pytest.mark.slow
 def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.publish(LAST_NAME)
@@ -107,7 +104,6 @@ def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     assert sim.dns(LAST_NAME) == (IP_C, IP_D)
 
 
-@pytest.mark.slow
 def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
     capabilities = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
     sim = MeteredSim(

@@ -13,6 +13,8 @@ from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteOutcome
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"w{i}.example.org" for i in range(5)]
 
 
@@ -40,7 +42,6 @@ def published_counts(sim: ControllerSim) -> list[int]:
     return [len(sim.dns(name)) for name in NAMES]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("refused_name", NAMES)
 def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None:
     sim = rejecting_sim(refused_name)
@@ -58,7 +59,6 @@ def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None
     assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("refused_names", [NAMES[:1], NAMES[1:3], NAMES[2:]])
 def test_accepted_names_fail_over_within_seconds_despite_refused_names(
     refused_names: list[str],
@@ -70,7 +70,6 @@ def test_accepted_names_fail_over_within_seconds_despite_refused_names(
     assert published_counts(sim) == [2 if name in refused_names else 1 for name in NAMES]
 
 
-@pytest.mark.slow
 def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     names = [f"w{i}.example.org" for i in range(250)]
     sim = RejectingSim(settings(*[make_balancer(name, "192.0.2.1") for name in names]))
@@ -82,7 +81,6 @@ def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     assert sim.refusal_count <= 21
 
 
-@pytest.mark.slow
 def test_other_names_change_immediately_while_one_is_quarantined() -> None:
     sim = rejecting_sim(NAMES[0])
     vote_first_endpoints(sim, "down")
@@ -95,7 +93,6 @@ def test_other_names_change_immediately_while_one_is_quarantined() -> None:
         assert len(sim.dns(NAMES[i])) == 1
 
 
-@pytest.mark.slow
 def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
     sim = rejecting_sim(*NAMES)
@@ -112,7 +109,6 @@ def test_retries_back_off_when_all_names_are_refused() -> None:
     assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_sync_retries_a_refused_name_immediately() -> None:
     sim = rejecting_sim(NAMES[2])
     vote_first_endpoints(sim, "down")
@@ -124,7 +120,6 @@ def test_sync_retries_a_refused_name_immediately() -> None:
     assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
     sim = rejecting_sim(NAMES[1], NAMES[3])
     vote_first_endpoints(sim, "down")
@@ -155,7 +150,6 @@ def failed_change_ids(sim: ControllerSim) -> list[str]:
     return [change.id for change in sim.status.changes if change.state == "failed"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("refused_count", [1, 2, 5])
 def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     refused_count: int,
@@ -176,7 +170,6 @@ def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_every_refused_name_is_eventually_retried() -> None:
     sim = rejecting_sim(*NAMES, sim_class=CheapCallsSim)
     vote_first_endpoints(sim, "down")
@@ -199,7 +192,6 @@ class FamilyRejectingSim(RejectingSim):
         return super()._write(plan)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("other_count", [0, 3])
 def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -> None:
     """IPv6 is added to a name, and the server accepts only A records from us."""
@@ -225,7 +217,6 @@ def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -
     assert sim.refusal_count <= 200
 
 
-@pytest.mark.slow
 def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     name, (first_ip, _) = NAMES[0], ip_pair(0)
     sim = FamilyRejectingSim(settings(make_balancer(name, first_ip))).start()
@@ -240,7 +231,6 @@ def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     assert sim.dns(name) == (first_ip,)
 
 
-@pytest.mark.slow
 def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     """A frozen zone: each try costs, and none helps."""
     dual_stack_lbs = [
@@ -260,7 +250,6 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     assert published_counts(sim) == [2] * 5
 
 
-@pytest.mark.slow
 def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     """Each name gets IPv6, and all share the endpoint that fails."""
     names = [f"w{i}.example.org" for i in range(50)]
@@ -313,7 +302,6 @@ def standby_endpoint(address: str) -> Endpoint:
     return make_endpoint(f"tcp://{address}:80", priority=1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("elapsed_s", [0, 5, 900])
 def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: float) -> None:
     sim = address_rejecting_sim((IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C), w0=(IP_A, IP_B))
@@ -334,7 +322,6 @@ def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: f
     assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_refused_addition_never_empties_a_name() -> None:
     sim = address_rejecting_sim(
         (IP_B,), make_balancer(WWW, IP_A, standby_endpoint(IP_B)), w0=(IP_A,)
@@ -345,7 +332,6 @@ def test_refused_addition_never_empties_a_name() -> None:
     assert sim.refusal_count <= 15
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("accepted_ip", [IP_B, IP_C, IP_D, IP_E])
 def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: str) -> None:
     refused_ips = tuple(ip for ip in (IP_B, IP_C, IP_D, IP_E) if ip != accepted_ip)
@@ -359,7 +345,6 @@ def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: s
     assert sim.dns(WWW) == (accepted_ip,)
 
 
-@pytest.mark.slow
 def test_partial_change_respects_min_published() -> None:
     sim = address_rejecting_sim(
         (IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C, min_published=2), w0=(IP_A, IP_B)
@@ -380,7 +365,6 @@ def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None
     assert sim.dns(WWW) == (IP_B,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("accepted_name", NAMES)
 def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(accepted_name: str) -> None:
     sim = rejecting_sim(*(name for name in NAMES if name != accepted_name))
@@ -389,7 +373,6 @@ def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(accepted_na
     assert published_counts(sim) == [1 if name == accepted_name else 2 for name in NAMES]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("failed_writes", "failed_reads"), [(1, 0), (2, 0), (1, 1)])
 def test_withdrawal_is_retried_promptly_after_a_brief_refusal(
     failed_writes: int, failed_reads: int

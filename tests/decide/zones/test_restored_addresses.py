@@ -19,6 +19,8 @@ from dnslb.model.dns.records import (
 )
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
+pytestmark = pytest.mark.slow
+
 WWW, ZONE = "www.example.org", "example.org"
 IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
@@ -53,7 +55,6 @@ class ReadRecordingSim(ControllerSim):
         self.feed(PublicationChecked(VerificationReport(ZONE, seen=confirmations)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_drained", [False, True])
 def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
@@ -65,7 +66,6 @@ def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
         assert sim.dns(WWW) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critical_alert() -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IPV6))).start_and_withdraw(IPV6)
     sim.wait(LAST_IPV6_WAIT_S)
@@ -74,7 +74,6 @@ def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critica
     assert {"failover-blocked", "held-first-contact"} <= set(sim.alert_kinds())
 
 
-@pytest.mark.slow
 def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     sim.publish(WWW, IP_A, IP_B)
@@ -83,7 +82,6 @@ def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> 
     assert "failover-blocked" in sim.alert_kinds()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("resolution", ["recovery", "removal"])
 def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str) -> None:
     other_lb = make_balancer("www.example.net", IP_A)
@@ -102,7 +100,6 @@ def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str)
     assert sim.zones_read == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("down_s", [5, 3600])
 def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int) -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
@@ -118,7 +115,6 @@ def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int
     assert len(sim.zones_read) == 600 / sim.settings.download_interval_s
 
 
-@pytest.mark.slow
 def test_removed_address_is_watched_after_a_restart() -> None:
     old_sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     old_sim.wait(5)
@@ -133,7 +129,6 @@ def test_removed_address_is_watched_after_a_restart() -> None:
     assert sim.dns(WWW) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
     sim = ReadRecordingSim(
         settings(make_balancer(WWW, IP_A, IP_B), unverified=None)
@@ -172,7 +167,6 @@ def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
     assert sim.zones_read == [ZONE] * 2
 
 
-@pytest.mark.slow
 def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> None:
     """Rule 3.15 of `safety.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))

@@ -41,7 +41,6 @@ def test_early_call_does_not_consume_next_run() -> None:
     assert cadence.next_slot_at == 10.0
 
 
-@pytest.mark.slow
 @given(
     origin=st.floats(0, 1e6),
     interval=st.floats(0.1, 3600),

@@ -17,7 +17,6 @@ def restarted(options_path: str = "", **settings: object) -> HostingSim:
     return sim
 
 
-@pytest.mark.slow
 def test_pages_return_after_ten_have_passed_and_are_then_checked() -> None:
     sim = restarted()
     assert DOWN in sim.run(0.8).reported(sim.pages)
@@ -27,7 +26,6 @@ def test_pages_return_after_ten_have_passed_and_are_then_checked() -> None:
     assert all(sim.schedule.probes[page].vote.passed_at > 27 for page in sim.pages)
 
 
-@pytest.mark.slow
 def test_pages_wait_for_an_application_that_starts_late_and_do_not_flood_it() -> None:
     sim = restarted("/app")
     pages = sim.pages + sim.options
@@ -53,7 +51,6 @@ def test_site_that_was_broken_before_stays_out() -> None:
     assert sim.ever_reported(broken_pages) == {DOWN}
 
 
-@pytest.mark.slow
 def test_site_that_the_restart_broke_is_up_until_its_turn() -> None:
     sim = restarted()
     page = max(sim.pages_by_due_time()[:50], key=lambda m: sim.schedule.probes[m].vote.checked_at)
@@ -89,7 +86,6 @@ def test_page_that_has_never_passed_is_not_voted_up_without_a_check() -> None:
     assert sim.run(8).reported(sim.pages) == {UP}
 
 
-@pytest.mark.slow
 def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
     sim = restarted("/app")
     sim.fail(sim.options)
@@ -100,7 +96,6 @@ def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
     assert sim.run(1.5).reported(sim.options) == {UP}
 
 
-@pytest.mark.slow
 def test_pages_that_a_sweep_found_return_together() -> None:
     sim = HostingSim(name_count=100).run(15)
     sim.fail(sim.pages + sim.other_pages)
@@ -110,7 +105,6 @@ def test_pages_that_a_sweep_found_return_together() -> None:
     assert sim.run(3.5).reported(sim.pages) == {UP}
 
 
-@pytest.mark.slow
 def test_response_during_a_graceful_stop_does_not_count_as_a_recovery() -> None:
     sim = HostingSim(name_count=100)
     slow_page = sim.pages[1]
@@ -128,7 +122,6 @@ def test_marks_survive_a_new_monitor_list() -> None:
     assert sim.run(1.5).reported(sim.pages[5:]) == {UP}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("startup_s", [0, 8])
 def test_three_agents_restore_a_slow_dual_stack_server_within_four_seconds(startup_s: int) -> None:
     # Each agent has a queue for each address, and all six share the application.
@@ -161,7 +154,6 @@ def test_single_pass_among_failures_does_not_bring_a_page_back() -> None:
     assert probe.vote.state == "down-rising"
 
 
-@pytest.mark.slow
 def test_cached_pages_and_four_working_sites_do_not_bring_back_the_options_checks() -> None:
     sim = restarted("/app")
     broken_options = sorted(sim.options, key=lambda m: sim.schedule.probes[m].vote.checked_at)[4:]

@@ -21,7 +21,6 @@ def test_ten_rechecks_start_each_second() -> None:
     assert 50 <= sim.run(5).request_count(sim.pages) <= 53
 
 
-@pytest.mark.slow
 def test_slow_application_gets_four_rechecks_at_once_besides_the_regular_checks() -> None:
     sim = HostingSim(name_count=100)
     sim.application = Application(1, 0.2)
@@ -49,7 +48,6 @@ def test_sweep_overtakes_other_rechecks() -> None:
     assert sim.run(4).request_count(sim.pages) <= 3
 
 
-@pytest.mark.slow
 def test_pages_that_timed_out_go_last() -> None:
     sim = started()
     hung_pages = sim.pages_by_due_time()[-2:]
@@ -97,7 +95,6 @@ def test_slow_pages_delay_the_first_round_by_at_most_fifteen_seconds() -> None:
     assert sim.run(6 + 1.3).is_report_complete()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name_count", "interval_s"), [(40, 40.0), (100, 160.0)])
 @pytest.mark.parametrize("options", [{}, {"check": None}], ids=["restart", "detection"])
 @pytest.mark.parametrize("step", [1, 2], ids=["all", "half"])

@@ -159,7 +159,6 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         assert len(harness.check_starts) < 10, "it knows by itself"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("initial_vote", "result"), [(UP, REFUSED_RESULT), (DOWN, PASS_RESULT)])
 async def test_requested_recheck_returns_when_new_checks_have_decided(
     initial_vote: int, result: CheckResult, autojump_clock: MockClock
@@ -179,7 +178,6 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
                 await harness.report_event.wait()
 
 
-@pytest.mark.slow
 async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockClock) -> None:
     monitors = [tcp_monitor(n, fall=1) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
@@ -336,7 +334,6 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClock) -> None:
     harness = ProberHarness(*(tcp_monitor(n, timeout_s=60) for n in range(1, 4)))
     prober = Prober(

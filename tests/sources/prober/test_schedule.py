@@ -312,7 +312,6 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     )
 
 
-@pytest.mark.slow
 def test_first_round_of_many_monitors_is_rate_limited() -> None:
     monitors = [tcp_monitor(n, interval_s=600.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
@@ -671,7 +670,6 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     assert sim.schedule.counts.recheck_count == 2
 
 
-@pytest.mark.slow
 def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
@@ -814,7 +812,6 @@ def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder:
     assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("monitor_count", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
 )
@@ -973,7 +970,6 @@ def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> Non
     assert all(len(times) >= 8 for times in sim.start_times_by_monitor.values())
 
 
-@pytest.mark.slow
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     """Each check that started before the recovery fails."""
     delays_s = []
@@ -995,7 +991,6 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     assert sum(delays_s) / len(delays_s) < 0.35
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("recovers_at", [130.0, 130.25, 130.5, 130.75])
 def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: float) -> None:
     monitors = monitor_list(*map(tcp_monitor, range(1, 21)))
@@ -1006,7 +1001,6 @@ def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: fl
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
-@pytest.mark.slow
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(

@@ -107,7 +107,6 @@ async def drained_server(name_count: int) -> AsyncIterator[DrainedServer]:
         yield server
 
 
-@pytest.mark.slow
 async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     autojump_clock: MockClock,
 ) -> None:
@@ -117,7 +116,6 @@ async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     assert server.waited_s < 2.5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("broken_count", "sample_count"), [(2, 1), (3, 2)])
 async def test_another_sample_follows_if_more_than_a_tenth_failed(
     autojump_clock: MockClock, broken_count: int, sample_count: int
@@ -129,7 +127,6 @@ async def test_another_sample_follows_if_more_than_a_tenth_failed(
     assert server.up_count_at_clear == 60 - broken_count
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [1, 45])
 @pytest.mark.parametrize("is_remote_agent", [False, True])
 async def test_broken_server_is_cleared_only_when_it_is_voted_down_in_all_names(
@@ -143,7 +140,6 @@ async def test_broken_server_is_cleared_only_when_it_is_voted_down_in_all_names(
     assert server.up_count_at_clear == 0
 
 
-@pytest.mark.slow
 async def test_names_that_passed_in_a_failed_sample_must_pass_again(
     autojump_clock: MockClock,
 ) -> None:
@@ -206,7 +202,6 @@ async def test_failed_server_stays_drained_while_down_after_would_publish_it(
     assert server.up_count_at_clear is None
 
 
-@pytest.mark.slow
 async def test_other_names_do_not_hold_up_a_clear_of_one_name(autojump_clock: MockClock) -> None:
     async with drained_server(45) as server:
         server.fail(server.pages[1:])

@@ -18,7 +18,6 @@ from tests.daemon.commands.deploy_rig import SERVERS, WEB1, WEB2, leader, site
 WWW = site("www")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", [{}, {"down_after_s": 600}])
 async def test_site_that_is_broken_on_one_server_fails_the_clear_and_its_rerun(
     autojump_clock: MockClock, policy: dict[str, Any]
@@ -40,7 +39,6 @@ async def test_site_that_is_broken_on_one_server_fails_the_clear_and_its_rerun(
             assert "shop.example.org" in str(reply.sentences)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "policy",
     [{}, {"when_all_down": "all"}, {"when_all_down": "fallback", "fallback": ("10.0.0.9",)}],

@@ -13,8 +13,6 @@ from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.net.dns.name_watcher import LookupResult
 from tests.daemon.commands.deploy_rig import WEB1, WEB2, DeployRig, alias, leader, site
 
-pytestmark = pytest.mark.slow
-
 WWW = site("www")
 WWW_TARGET = f"{WWW.name}."
 APP = alias("app", WWW_TARGET)

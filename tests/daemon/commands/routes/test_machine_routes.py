@@ -22,7 +22,6 @@ LOOKUPS = {HOST1: LookupResult((WEB1,)), HOST2: LookupResult((WEB2,))}
 STILL_CACHED = "resolvers may cache the address for another"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("servers", [SERVERS, WITHOUT_MAIL1], ids=["unlisted", "removed"])
 async def test_drain_by_name_waits_for_an_address_in_a_name_that_the_server_has_left(
     autojump_clock: MockClock, servers: dict[str, str]
@@ -33,7 +32,6 @@ async def test_drain_by_name_waits_for_an_address_in_a_name_that_the_server_has_
         assert (await rig.advice()).startswith("safe to stop in 5m")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "options"), [(WEB1, {}), ("web1:80", {}), ("web1", {"lb": WWW.name})]
 )
@@ -66,7 +64,6 @@ async def test_next_leader_knows_the_last_owner_also_after_a_rename(
         assert STILL_CACHED in (await rig.run("drain", name)).sentences[-1]
 
 
-@pytest.mark.slow
 async def test_last_owner_is_stored_for_as_long_as_the_address_may_be_cached(
     autojump_clock: MockClock,
 ) -> None:
@@ -131,7 +128,6 @@ async def test_steered_ttl_counts_for_a_pool_that_the_server_has_left(
         assert STILL_CACHED in (await rig.run("drain", "web1")).sentences[-1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", ["web1", WEB1])
 async def test_cname_to_the_server_is_reported_and_awaited_but_not_moved(
     autojump_clock: MockClock, subject: str
@@ -189,7 +185,6 @@ async def test_managed_target_is_followed_through_its_own_records(
         assert (await rig.run("drain", "web1")).sentences[-1] == "web1: safe to stop"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_confirmed", [False, True])
 @pytest.mark.parametrize(
     "lb",

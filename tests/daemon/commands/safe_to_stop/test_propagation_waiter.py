@@ -413,7 +413,6 @@ async def test_wait_covers_the_ttl_of_a_steered_name_that_returns_addresses(
     assert f"the steered name cdn.{ZONE} is not verified" in str(reply)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [20, 100])
 async def test_wait_fails_while_a_steered_name_returns_the_address(
     autojump_clock: MockClock, timeout_s: int

@@ -27,7 +27,6 @@ def sim_with_lost_response(*, is_applied: bool) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_address_may_be_in_dns_after_a_withdrawal_without_a_response(is_applied):
     sim = sim_with_lost_response(is_applied=is_applied)
@@ -35,7 +34,6 @@ def test_address_may_be_in_dns_after_a_withdrawal_without_a_response(is_applied)
     assert blocked_sentences(sim)[0].startswith(f"{A} is down but may still be in {WWW}")
 
 
-@pytest.mark.slow
 def test_read_that_shows_the_address_ends_the_doubt():
     sim = sim_with_lost_response(is_applied=False)
     sim.holds_writes = True
@@ -45,7 +43,6 @@ def test_read_that_shows_the_address_ends_the_doubt():
     assert blocked_sentences(sim)[0].startswith(f"{A} is down but not withdrawn from {WWW}")
 
 
-@pytest.mark.slow
 def test_read_that_lacks_the_address_ends_the_alert():
     sim = sim_with_lost_response(is_applied=True)
     sim.refuse_reads(None)
@@ -54,7 +51,6 @@ def test_read_that_lacks_the_address_ends_the_alert():
     assert blocked_sentences(sim) == []
 
 
-@pytest.mark.slow
 def test_next_process_has_the_same_doubt_until_it_reads_the_zone():
     sim = successor_of(sim_with_lost_response(is_applied=True))
     sim.refuse_reads("timeout")
