@@ -247,6 +247,15 @@ def test_last_address_of_a_failed_name_is_drained_only_if_another_may_replace_it
     assert sim.dns(WWW) == (IP_2 if obstacle else IP_1,)
 
 
+def test_failed_name_keeps_its_a_record_if_only_ipv6_could_replace_the_drained_server() -> None:
+    sim = broken_after_first_deploy(make_balancer(WWW, IP_2, IPV6_1, IPV6_2), IPV6_1)
+    assert sim.command("pause").ok  # Both drains must take effect together.
+    assert all(sim.command("drain", address, insist=True).ok for address in (IPV6_2, IP_2))
+    assert sim.command("resume").ok
+    sim.wait(10)
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_2,), (IPV6_2,))
+
+
 def test_failed_name_does_not_move_to_an_address_that_awaits_manual_failback() -> None:
     sim = settle(start(make_balancer(WWW, IP_1, IP_2, failback="manual")), IP_1)
     sim.wait(1000)
