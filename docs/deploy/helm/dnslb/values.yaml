@@ -30,15 +30,15 @@ imagePullSecrets: []
 
 # The contents of dnslb.toml, shared by all instances. Omit what the chart sets: election,
 # instance-identifier, Raft and Kubernetes settings, listen, port and directories.
+# These URLs check each server's default website. To check the name's own, set host-header.
 config: |
   owner-id = "example"
   provider = "bind"
   bind-server = "192.0.2.53"
   bind-key-file = "/etc/dnslb/provider/tsig.key"
 
-  [lb."www.example.org"]
-  host-header = "www.example.org"
-  endpoints = ["https://192.0.2.1:443", "https://192.0.2.2:443"]
+  [lb]
+  "www.example.org" = ["https://192.0.2.1:443", "https://192.0.2.2:443"]
 
 # An existing Secret with provider credentials and the URLs of alert receivers, mounted at
 # /etc/dnslb/provider. Empty: none.
