@@ -41,12 +41,14 @@ def test_clocks_equal_those_that_discount_each_stall_at_once(steps):
             list(clocks.configure({lb.name: lb for lb in BALANCERS}, now))
         else:
             clocks.observe(lb, [step], [step], {}, now)
-            apply_vote(expected, lb.name, step, now)
+            apply_vote(expected, lb, step, now)
 
 
-def apply_vote(clocks_by_name, name, vote, now):
+def apply_vote(clocks_by_name, lb, vote, now):
+    name = lb.name
     if vote == DOWN:
         new_clock = FailureClock(now.mono, now.wall, confirmed_mono=now.mono)
+        new_clock.failed_checks.add(lb.endpoints[0].monitor)
         clocks_by_name.setdefault(name, new_clock).resume(now)
     elif vote == UP:
         clocks_by_name.pop(name, None)
