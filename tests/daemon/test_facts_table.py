@@ -15,8 +15,6 @@ from dnslb.errors import StoreError
 from dnslb.model.state.facts import AddressOwner
 from tests.daemon.notify.notifier_harness import FakeStore
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 RETRY_S = 10.0
 FIRST = {"192.0.2.1": AddressOwner("web1")}
 SECOND = {"192.0.2.2": AddressOwner("web2")}
@@ -52,7 +50,7 @@ async def running_table(**options: Any) -> AsyncIterator[Rig]:
         nursery.cancel_scope.cancel()
 
 
-async def test_each_series_of_failures_is_reported_once_and_retried() -> None:
+async def test_each_series_of_failures_is_reported_once_and_retried(autojump_clock) -> None:
     async with running_table() as rig:
         for count, rows in enumerate((FIRST, SECOND), start=1):
             await rig.fail_to_save(rows, 3 * RETRY_S)
@@ -60,7 +58,7 @@ async def test_each_series_of_failures_is_reported_once_and_retried() -> None:
             assert len(rig.failures) == count
 
 
-async def test_update_waits_for_the_retry_unless_a_save_is_requested() -> None:
+async def test_update_waits_for_the_retry_unless_a_save_is_requested(autojump_clock) -> None:
     async with running_table() as rig:
         await rig.fail_to_save(FIRST, 1.5)
         rig.table.update(SECOND)
@@ -69,7 +67,7 @@ async def test_update_waits_for_the_retry_unless_a_save_is_requested() -> None:
         assert await rig.stored_after(2) == SECOND
 
 
-async def test_update_during_a_successful_retry_is_saved() -> None:
+async def test_update_during_a_successful_retry_is_saved(autojump_clock) -> None:
     async with running_table() as rig:
         await rig.fail_to_save(FIRST, 1.5)
         assert await rig.stored_after(RETRY_S) == {}
@@ -78,7 +76,7 @@ async def test_update_during_a_successful_retry_is_saved() -> None:
         assert await rig.stored_after(1) == SECOND
 
 
-async def test_save_removes_a_row_that_a_concurrent_save_adds() -> None:
+async def test_save_removes_a_row_that_a_concurrent_save_adds(autojump_clock) -> None:
     async with running_table() as rig:
         rig.table.update(FIRST)
         await trio.sleep(0.5)
@@ -87,7 +85,7 @@ async def test_save_removes_a_row_that_a_concurrent_save_adds() -> None:
         assert await rig.stored_after(0) == SECOND
 
 
-async def test_nothing_is_saved_or_pruned_without_the_lease() -> None:
+async def test_nothing_is_saved_or_pruned_without_the_lease(autojump_clock) -> None:
     options = {"may_store": lambda: False, "prune": pytest.fail, "get_interval_s": lambda: 5.0}
     async with running_table(**options) as rig:
         rig.table.update(FIRST)
