@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import fnmatch
 import gc
-import multiprocessing
 import os
 import sys
 from collections.abc import Collection, Iterator
@@ -21,6 +20,7 @@ from tests.generated.isolation import forbid_real_io, restart_in_fixed_environme
 from tests.scorecard.case import Case, parse_case
 from tests.scorecard.judge import judge
 from tests.scorecard.observation import Observation
+from tests.scorecard.processes import map_in_processes
 from tests.scorecard.record import Score, read_record, summarize, write_record
 from tests.scorecard.timeline import describe_clients, describe_timeline
 
@@ -59,8 +59,7 @@ def _observe(cases: list[Case], options: argparse.Namespace) -> Iterator[Observa
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
     log = partial(print, flush=True) if options.verbose else None
-    with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
-        yield from pool.imap(partial(run_case, seed=options.seed, log=log), cases)
+    yield from map_in_processes(partial(run_case, seed=options.seed, log=log), cases, options.jobs)
 
 
 def main(arguments: list[str]) -> int:

@@ -69,6 +69,19 @@ def test_scorecard_fails_without_a_rule(rule):
     assert "0.0 s  event  web1" in result.stdout
 
 
+def test_processes_are_forked_without_other_threads_and_a_lost_result_is_an_error():
+    code = """
+import os, threading
+from tests.scorecard.processes import map_in_processes
+os.register_at_fork(before=lambda: print("threads:", threading.active_count(), flush=True))
+print(sorted(map_in_processes(abs, [-1, -2, -3], jobs=2)))
+list(map_in_processes(os._exit, [9], jobs=2))
+"""
+    result = run_python("-c", code)
+    assert set(result.stdout.splitlines()) == {"threads: 1", "[1, 2, 3]"}
+    assert "ChildProcessError: 9 exited with 9" in result.stderr
+
+
 def test_named_cases_are_recorded():
     assert {*DEFAULT_CASES, *PAST_BUGS} <= set(map(str, RECORD))
 
