@@ -80,7 +80,12 @@ def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> Non
 def test_default_config_matches_the_plain_manifests() -> None:
     values = yaml.safe_load((CHART_DIR / "values.yaml").read_text())
     plain_config = find_manifest(render_kustomize("raft"), "ConfigMap")["data"]["dnslb.toml"]
-    assert tomllib.loads(values["config"]) == tomllib.loads(plain_config)
+    config = tomllib.loads(values["config"])
+    # The chart omits host-header, because an upgrade with default values must not change a check.
+    config["lb"] = {
+        name: {"host-header": name, "endpoints": urls} for name, urls in config["lb"].items()
+    }
+    assert config == tomllib.loads(plain_config)
 
 
 def test_helm_finds_nothing_wrong() -> None:
