@@ -36,6 +36,23 @@ def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None
     assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
 
 
+def test_adoption_survives_a_restart_right_afterwards() -> None:
+    """The names pass one by one, which takes more commits than background work may use."""
+    lbs = [make_balancer(f"w{i}.example.org", f"192.0.2.{i}", f"198.51.100.{i}") for i in range(12)]
+    sim = ControllerSim(settings(*lbs))
+    for lb in lbs:
+        sim.publish(lb.name, *lb.addresses)
+    sim.start()
+    for lb in lbs:
+        sim.vote_all(dict.fromkeys(lb.addresses, "up"))
+
+    restarted = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
+    failed, working = lbs[-1].addresses
+    restarted.vote_all({address: "up" for lb in lbs for address in lb.addresses} | {failed: "down"})
+    restarted.wait(15)
+    assert (restarted.dns(lbs[-1].name), restarted.held_ids()) == ((working,), [])
+
+
 def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, ttl=60)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
