@@ -81,19 +81,24 @@ class DnslbOnSite:
     dns_address = (PRIMARY, 53)
     secondary_address = (SECONDARY, 53)
 
-    def __init__(self, site: ReferenceInstallation) -> None:
+    def __init__(self, site: ReferenceInstallation, cpu_percent: float | None) -> None:
         self._site = site
+        self._cpu_percent = cpu_percent
+        self._cpu_limit = ExitStack()
 
     @property
     def pids(self) -> list[int]:
         return [member.process.pid for member in self._site.members if member.process]
 
     def stop(self) -> None:
+        self._cpu_limit.close()
         for member in self._site.members:
             self._site.stop_member(member)
 
     def start(self) -> None:
         self._site.start()
+        if self._cpu_percent is not None:
+            self._cpu_limit.enter_context(limited_cpu(self.pids, self._cpu_percent / 100))
 
     def is_healthy(self) -> bool:
         statuses = map(self._site.status, self._site.members)
@@ -312,7 +317,10 @@ def open_trial(
     )
     site = stack.enter_context(installation)
     site.config["lb"] = {name: site.usual_addresses(name) for name in site.names}
-    program = PowerDnsOnSite(site) if program_name == "powerdns" else DnslbOnSite(site)
+    if program_name == "powerdns":
+        program = PowerDnsOnSite(site)
+    else:
+        program = DnslbOnSite(site, options.share)
     stack.callback(program.stop)
     return Trial(f"{program_name}, {size}", site, program, options.timeout)
 
@@ -342,6 +350,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rows", nargs="*", choices=ROWS, default=ROWS)
     parser.add_argument("--programs", nargs="+", choices=PROGRAMS)
     parser.add_argument("--members", type=int, choices=(1, 3), default=1)
+    parser.add_argument(
+        "--share",
+        type=bounded(float, 1, 100),
+        metavar="PERCENT",
+        help="limit each instance of dnslb to this percentage of a core, from its start",
+    )
     parser.add_argument("--timeout", type=float, default=300, help="seconds for each failover")
     parser.add_argument(
         "--together",
@@ -355,6 +369,8 @@ def run(options: argparse.Namespace) -> Iterator[Table]:
     programs = options.programs or [p for p in PROGRAMS if p != "baseline" or options.baseline]
     if "baseline" in programs and not options.baseline:
         raise UsageError("the program 'baseline' needs --baseline")
+    if options.share and "limited" in options.rows:
+        raise UsageError("--share needs --rows without 'limited', which has its own limit")
     name_counts, zone_counts = options.names, options.zones
     if not (name_counts or zone_counts):
         name_counts, zone_counts = DEFAULT_NAME_COUNTS, [DEFAULT_ZONE_COUNT]
