@@ -16,6 +16,8 @@ from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.tables.table_keys import ALL_LB_KEYS
 from tests.config.loading import MINIMAL_ARGV
 
+pytestmark = pytest.mark.slow
+
 SECRET = "hunter2secret"
 INVALID_ENV_REFERENCE = f"env:{SECRET} "
 URL_WITH_PASSWORD = f"http://me:{SECRET}@192.0.2.1:1"
@@ -93,13 +95,11 @@ TOML_DOCUMENTS = st.dictionaries(TOML_KEYS, TOML_VALUES, max_size=8).map(
 )
 
 
-@pytest.mark.slow
 @given(TOML_DOCUMENTS)
 def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
     load_and_check_file(document.encode())
 
 
-@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), TOML_VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
@@ -107,13 +107,11 @@ def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, st
     load_and_check_file(f'[lb."www.example.org"]\n{endpoints_line}{table_body}'.encode())
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=60))
 def test_any_file_bytes_load_or_give_clean_errors(content: bytes) -> None:
     load_and_check_file(content)
 
 
-@pytest.mark.slow
 @given(st.text("[]{}=\"'.,#\\ \nab1-", max_size=60))
 def test_any_toml_like_text_loads_or_gives_clean_errors(text: str) -> None:
     load_and_check_file(text.encode())
@@ -127,14 +125,12 @@ ARGUMENTS = st.one_of(
 )
 
 
-@pytest.mark.slow
 @given(st.lists(ARGUMENTS, max_size=8))
 def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     load_and_check(argv)
     load_and_check([*MINIMAL_ARGV, *argv])
 
 
-@pytest.mark.slow
 @given(
     st.dictionaries(
         FLAG_NAMES.map(lambda name: FLAGS_BY_NAME[name].env_variable), TEXTS, max_size=6
@@ -160,7 +156,6 @@ SECRET_FLAG_VALUES = st.sampled_from(
 )
 
 
-@pytest.mark.slow
 @given(SECRET_FLAG_VALUES, TOML_VALUES)
 def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str) -> None:
     flag, text = hiding
@@ -174,7 +169,6 @@ def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str)
     load_and_check_file(f"{flag.key} = {{ x = {toml_string(text)} }}".encode())
 
 
-@pytest.mark.slow
 @given(st.lists(st.one_of(st.text(), st.integers(0, 99)), min_size=1))
 def test_keys_are_shown_printable(path: list[str | int]) -> None:
     assert format_key_path(path).isprintable()

@@ -85,6 +85,7 @@ class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
         await provider.aclose()
 
 
+@pytest.mark.slow
 class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
     options = (
         'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'

@@ -37,7 +37,6 @@ def test_override_expires_on_time(options: dict[str, object]) -> None:
     assert not sim.status.operator.overrides
 
 
-@pytest.mark.slow
 def test_deadlines_keep_advancing_without_the_lease() -> None:
     """An expiry that only the lease holder may act on must not cause a busy loop in the others."""
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
@@ -50,7 +49,6 @@ def test_deadlines_keep_advancing_without_the_lease() -> None:
     sim.wait(600)
 
 
-@pytest.mark.slow
 def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
@@ -62,7 +60,6 @@ def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim.wait(600)
 
 
-@pytest.mark.slow
 def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     sim = ControllerSim(
         settings(make_balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)
@@ -82,7 +79,6 @@ def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     assert "endless-drain" in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_drain_raises_a_warning_before_it_expires() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
@@ -123,7 +119,6 @@ def test_fenced_out_instance_stops_writing(operation: str) -> None:
     assert sim.dns(WWW) == (IP_B,)
 
 
-@pytest.mark.slow
 def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
     """Its error, held changes and reads could otherwise never be resolved."""
     removed_lb, kept_lb = (
@@ -208,7 +203,6 @@ def stall_logs(sim: ControllerSim) -> list[tuple[str, str]]:
     return [entry for entry in sim.log if entry[0] == "stall"]
 
 
-@pytest.mark.slow
 def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")

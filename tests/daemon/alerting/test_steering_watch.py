@@ -38,7 +38,6 @@ from tests.verify.harness import (
 __all__ = ["rig"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "text"),
     [
@@ -88,7 +87,6 @@ async def test_empty_family_is_wrong_only_if_every_pool_has_it(
     assert "no AAAA records" in rig.alert_text()
 
 
-@pytest.mark.slow
 async def test_fault_in_a_tenth_of_the_answers_is_one_lasting_alert(
     autojump_clock: MockClock, rig: WatchRig
 ) -> None:
@@ -133,7 +131,6 @@ async def test_unpublished_pool_does_not_hide_a_fault_of_a_working_name(
     assert await rig.serve(Records()) == "broken"
 
 
-@pytest.mark.slow
 async def test_unreachable_server_is_no_recovery(autojump_clock: MockClock, rig: WatchRig) -> None:
     await rig.serve(SERVFAIL)
     await rig.serve(NO_RESPONSE)
@@ -165,7 +162,6 @@ async def test_followers_and_load_balancers_are_not_checked(
     assert rig.servers.queries == []
 
 
-@pytest.mark.slow
 async def test_lowered_ttl_counts_until_the_old_answers_expire(
     autojump_clock: MockClock, rig: WatchRig
 ) -> None:
@@ -176,7 +172,6 @@ async def test_lowered_ttl_counts_until_the_old_answers_expire(
     assert rig.watch.views[WWW].address_ttl == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name_count", "queries_max"), [(1, 3), (1000, 300)])
 async def test_query_rate_is_bounded(
     autojump_clock: MockClock, rig: WatchRig, name_count: int, queries_max: int
@@ -196,7 +191,6 @@ async def test_cname_is_followed_to_the_families_that_its_pool_publishes(
     assert f"to its pool {FRA}, but none of the pool's A records" in rig.alert_text()
 
 
-@pytest.mark.slow
 async def test_server_has_time_to_load_a_pools_new_family(
     autojump_clock: MockClock, rig: WatchRig
 ) -> None:

@@ -92,7 +92,6 @@ def test_2_percent_of_errors_and_two_reboots_give_no_warning(name_count, interva
     assert installation.run(900, error_rate=0.02) == set()
 
 
-@pytest.mark.slow
 def test_working_names_do_not_hide_a_broken_one():
     installation = Installation(10)
     installation.broken_path = "/0"
@@ -108,7 +107,6 @@ def test_retries_are_not_counted():
     assert installation.checks.schedule.recent_checks(monitor, 36) == (36, 10, 1, 0)
 
 
-@pytest.mark.slow
 def test_warning_ends_after_the_errors():
     installation = Installation()
     assert installation.run(360, error_rate=0.3) == {A}
@@ -116,7 +114,6 @@ def test_warning_ends_after_the_errors():
     assert installation.warnings == []
 
 
-@pytest.mark.slow
 def test_drained_server_has_no_warning_and_starts_afresh():
     installation = Installation()
     assert installation.run(360, error_rate=0.3) == {A}
@@ -141,7 +138,6 @@ def test_votes_give_one_warning_per_server_which_a_page_covers(failing):
     assert warnings[0].part_of == (FIRST_NAME if B in failing else None)
 
 
-@pytest.mark.slow
 def test_warning_suggests_a_drain_of_the_whole_named_server():
     installation = Installation(server_names=((A, "web1"),))
     assert installation.run(360, error_rate=0.3) == {A}
@@ -150,7 +146,6 @@ def test_warning_suggests_a_drain_of_the_whole_named_server():
     assert warning.next.endswith("dnslbctl drain web1 --reason unstable")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("other", "failure_count", "suggests_drain"),
     [(B, 1, True), (B, 2, False), ("2001:db8::1", 2, True)],

@@ -133,7 +133,6 @@ async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: Mock
         assert harness.alert_texts == []
 
 
-@pytest.mark.slow
 async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> None:
     async with running_heartbeat() as harness:
         await trio.sleep(10)

@@ -30,7 +30,6 @@ from tests.daemon.notify.notifier_harness import (
 )
 
 
-@pytest.mark.slow
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeStore()
     async with running_notifier(store, local_store) as old_leader:
@@ -49,7 +48,6 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
         assert new_leader.notifications[1:] == ["resolved all-down"]
 
 
-@pytest.mark.slow
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeStore()
     store.error = "no leader"
@@ -116,7 +114,6 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
         assert len(member.notifications) == 1
 
 
-@pytest.mark.slow
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
@@ -138,7 +135,6 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_ALERT_KIND]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, None])
 async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolves(
     autojump_clock: MockClock, config: NotifyConfig | None
@@ -299,7 +295,6 @@ async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: Mo
         assert member.notifications == ["firing resigned"]
 
 
-@pytest.mark.slow
 async def test_replicas_share_one_incident_which_only_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
@@ -443,7 +438,6 @@ def set_lasting_leader(member: NotifierHarness, *, exists: bool) -> None:
 
 
 @pytest.mark.parametrize("alert_key", [BLOCKED_KEY, ALL_DOWN_KEY])
-@pytest.mark.slow
 async def test_members_without_a_lasting_leader_report_failed_addresses_under_one_id(
     autojump_clock: MockClock, alert_key: tuple[str, str]
 ) -> None:
@@ -511,7 +505,6 @@ async def test_incident_resolves_although_the_lease_keeps_lapsing(
 
 
 @pytest.mark.parametrize("unattended_s", [FIRST_OUTAGE_S - 3, FIRST_OUTAGE_S + 3])
-@pytest.mark.slow
 async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_leader(
     autojump_clock: MockClock, unattended_s: float
 ) -> None:

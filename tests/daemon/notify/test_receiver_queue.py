@@ -36,7 +36,6 @@ def config_with(*names: str) -> NotifyConfig:
 TWO = config_with("chat", "pager")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [0, 30])
 async def test_broken_receiver_neither_delays_nor_repeats_messages(
     autojump_clock: MockClock, delay_s: float
@@ -61,7 +60,6 @@ async def test_broken_receiver_neither_delays_nor_repeats_messages(
         assert store.state.incidents == member.notifier.tracker.own.incidents == ()
 
 
-@pytest.mark.slow
 async def test_receivers_that_fail_together_get_no_resolution_of_their_own_failure(
     autojump_clock: MockClock,
 ) -> None:
@@ -75,7 +73,6 @@ async def test_receivers_that_fail_together_get_no_resolution_of_their_own_failu
     assert states == [[], [], BOTH_STATES]
 
 
-@pytest.mark.slow
 async def test_escalation_and_reminders_do_not_wait_for_a_broken_receiver(
     autojump_clock: MockClock,
 ) -> None:
@@ -116,7 +113,6 @@ async def test_severity_is_the_lowest_that_a_receiver_gets(autojump_clock: MockC
     assert store.state.incidents == ()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("breaks_after_s", "expected"), [(0, BOTH_STATES), (40, ["resolved"])])
 async def test_next_leader_sends_what_any_receiver_lacks(
     autojump_clock: MockClock, breaks_after_s: float, expected: list[str]
@@ -135,7 +131,6 @@ async def test_next_leader_sends_what_any_receiver_lacks(
     assert store.state.incidents == ()
 
 
-@pytest.mark.slow
 async def test_retry_limit_ends_the_wait_for_a_broken_receiver(
     autojump_clock: MockClock,
     monkeypatch: pytest.MonkeyPatch,
@@ -198,7 +193,6 @@ async def test_stopping_replica_resolves_its_page_although_another_receiver_hang
     assert member.inboxes["pager"].states("resigned") == BOTH_STATES
 
 
-@pytest.mark.slow
 async def test_shared_id_is_handed_over_and_reused_while_a_receiver_is_broken(
     autojump_clock: MockClock,
 ) -> None:
@@ -224,7 +218,6 @@ async def test_invalid_entry_is_reported_before_there_is_a_page(autojump_clock: 
     assert member.inboxes["chat"].messages == []
 
 
-@pytest.mark.slow
 async def test_reload_uses_the_new_url_of_a_secret_file(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

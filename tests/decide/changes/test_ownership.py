@@ -151,7 +151,6 @@ def test_sync_immediately_reverts_the_edit_of_a_competing_writer(sync_scope: str
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
-@pytest.mark.slow
 def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
     sim = drifted_sim("report")
     sim.wait(3600)
@@ -215,7 +214,6 @@ def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
     assert f"withdraws {FOREIGN_IP}: replacing an unmanaged record" in reason
 
 
-@pytest.mark.slow
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
     """This holds whether or not it was applied, and whatever is desired next."""
     for is_applied in (True, False):
@@ -330,7 +328,6 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     assert "drift" not in " ".join(successor.alert_kinds())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("b_vote", ["up", "down"])
 def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_vote: str) -> None:
     """The first write is confirmed and stored while the second has passed the gate.
@@ -348,7 +345,6 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_vote: s
     assert (IP_C,) in owned_rrset.possible_values
 
 
-@pytest.mark.slow
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     sim = overlapping_writes_sim("report")
     sim.publish(WWW, IP_A, FOREIGN_IP)
@@ -398,7 +394,6 @@ def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     assert alert.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
 
 
-@pytest.mark.slow
 def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
     sim.publish(WWW, IP_A, IP_B, ttl=300)
@@ -415,7 +410,6 @@ def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
     assert sim.records[RRsetKey(WWW, "A")] == (300, (IP_B,))
 
 
-@pytest.mark.slow
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """This also holds if nothing is desired there meanwhile, so that no difference is visible."""
     lb = make_balancer(WWW, IP_A, IP_B, when_all_down="none")

@@ -47,7 +47,6 @@ def test_deadline_continues_where_the_last_process_stopped(down_after_s, vote):
     assert blocked_sentences(sim)
 
 
-@pytest.mark.slow
 def test_observed_time_adds_up_across_restarts():
     sim = failing_for(5)
     alert_counts = []
@@ -60,7 +59,6 @@ def test_observed_time_adds_up_across_restarts():
     assert alert_counts[4:] == [1, 1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cast_votes", "kind"),
     [(lambda sim: sim.vote_all("unknown"), "failover-blocked"), (dispute, "possibly-down")],
@@ -87,7 +85,6 @@ def test_row_of_an_older_release_keeps_all_its_time():
     assert blocked_sentences(sim)
 
 
-@pytest.mark.slow
 def test_remembered_failure_is_worded_as_last_seen_down():
     sim = restarted_after(failing_for(40), 100)
     assert sim.status.loadbalancers[WWW].endpoints[0].reason.endswith("; last seen down")

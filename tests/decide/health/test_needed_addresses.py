@@ -24,7 +24,6 @@ def with_damped_primary(**policy):
     return sim
 
 
-@pytest.mark.slow
 def test_damping_delays_an_address_beside_one_that_is_up():
     sim = with_damped_primary()
     sim.wait(40)
@@ -42,7 +41,6 @@ def test_damped_address_returns_when_no_published_one_is_up(policy, vote):
     assert sim.dns(WWW) == (A,)
 
 
-@pytest.mark.slow
 def test_damped_address_replaces_an_overridden_one():
     sim = with_damped_primary()
     assert sim.command("force-down", B, insist=True).ok
@@ -50,7 +48,6 @@ def test_damped_address_replaces_an_overridden_one():
     assert sim.dns(WWW) == (A,)
 
 
-@pytest.mark.slow
 def test_manual_failback_keeps_the_standby_until_it_fails():
     sim = with_damped_primary(failback="manual")
     sim.wait(400)
@@ -60,7 +57,6 @@ def test_manual_failback_keeps_the_standby_until_it_fails():
     assert sim.dns(WWW) == (A,)
 
 
-@pytest.mark.slow
 def test_needed_address_still_waits_for_a_configured_up_after():
     sim = with_damped_primary(returns_at_once=False, up_after_s=10, when_all_down="none")
     sim.vote_all({B: "down"})

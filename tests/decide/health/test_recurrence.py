@@ -27,7 +27,6 @@ def unstable_addresses(sim):
     return [failures.address for failures in sim.status.loadbalancers[WWW].repeated_failures]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("down_after_s", [0, 15])
 def test_third_total_outage_fires_until_there_is_none_for_ten_minutes(down_after_s):
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=down_after_s))
@@ -42,14 +41,12 @@ def test_third_total_outage_fires_until_there_is_none_for_ten_minutes(down_after
     assert pages(sim) == []
 
 
-@pytest.mark.slow
 def test_outages_that_are_further_apart_raise_nothing():
     sim = healthy_sim()
     fail(sim, A, B, times=3, up_s=301)
     assert pages(sim) == []
 
 
-@pytest.mark.slow
 def test_outages_after_a_withdrawal_name_overload():
     sim = healthy_sim()
     sim.vote_all({A: "down"})
@@ -58,7 +55,6 @@ def test_outages_after_a_withdrawal_name_overload():
     assert pages(sim)[0].endswith(f"likely cause, because it went down after {A} was withdrawn")
 
 
-@pytest.mark.slow
 def test_unknown_health_does_not_split_a_failure():
     sim = healthy_sim()
     for vote in ["down", "unknown"] * 7:
@@ -74,7 +70,6 @@ def test_drained_address_does_not_keep_a_name_up():
     assert pages(sim)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("down_s", "tolerated_count"), [(30, 3), (1, 5)])
 def test_address_that_keeps_leaving_and_returning_is_counted(down_s, tolerated_count):
     sim = healthy_sim()
@@ -86,7 +81,6 @@ def test_address_that_keeps_leaving_and_returning_is_counted(down_s, tolerated_c
     assert unstable_addresses(sim) == []
 
 
-@pytest.mark.slow
 def test_failures_before_and_during_a_drain_are_forgotten():
     sim = healthy_sim()
     fail(sim, A, times=6, up_s=2)
@@ -103,7 +97,6 @@ def fail_in_turn(sim, *addresses, rounds=6, up_s=2):
         fail(sim, address, down_s=4, up_s=up_s)
 
 
-@pytest.mark.slow
 def test_servers_that_fail_in_turn_page_from_the_sixth_round_until_they_are_stable():
     sim = healthy_sim()
     fail_in_turn(sim, A, B, rounds=5)
@@ -145,7 +138,6 @@ def test_page_needs_each_server_to_fail_between_the_failures_of_the_other():
     assert "failing in turn" in pages(sim)[0]
 
 
-@pytest.mark.slow
 def test_drain_excuses_only_the_failures_of_the_drained_server():
     sim = healthy_sim(make_balancer(WWW, A, B, THIRD))
     assert sim.command("drain", THIRD).ok
@@ -153,7 +145,6 @@ def test_drain_excuses_only_the_failures_of_the_drained_server():
     assert (len(pages(sim)), unstable_addresses(sim)) == (1, [A, B])
 
 
-@pytest.mark.slow
 def test_published_address_that_no_agent_can_check_does_not_prevent_the_page():
     sim = ControllerSim(settings(make_balancer(WWW, A, B, IPV6), adopt_existing=True))
     sim.publish(WWW, IPV6, rtype="AAAA")

@@ -48,7 +48,6 @@ def test_new_leader_keeps_a_failure_that_it_missed():
     assert list(sim.state.facts.failures) == [f"{WWW} {A}"]
 
 
-@pytest.mark.slow
 def test_new_leader_ends_a_failure_whose_recovery_it_saw():
     leader, sim = leader_and_follower()
     leader.vote_all({A: "down"})
@@ -62,7 +61,6 @@ def test_new_leader_ends_a_failure_whose_recovery_it_saw():
     assert (blocked_sentences(sim), sim.state.facts.failures) == ([], {})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("disturb", "alert_kind"),
     [(dispute, "possibly-down"), (lambda sim: sim.vote_all("unknown"), "failover-blocked")],
@@ -80,7 +78,6 @@ def test_new_leader_continues_a_lack_of_majorities_that_it_missed(disturb, alert
     assert alert_kind in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_failure_right_after_a_recovery_replaces_the_stored_one():
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
     sim.vote_all({A: "down"})
@@ -123,7 +120,6 @@ def test_clock_step_does_not_expire_a_stored_failure(uptime_s, step_s):
     assert blocked_sentences(sim)
 
 
-@pytest.mark.slow
 def test_stored_failure_of_a_checked_address_lasts_while_no_leader_renews_it():
     sim = successor_of(blocked_leader()).start(with_lease=False)
     sim.feed(LeaderChanged(None))

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import pytest
-
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
 from dnslb.model.balancers.auto_checks import (
     checks_before_detection,
@@ -56,7 +54,6 @@ def report_statuses(sim: ControllerSim, statuses_by_address: Mapping[str, tuple[
         sim.wait(5, keep_fresh=False)
 
 
-@pytest.mark.slow
 def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> None:
     sim = published_sim(website_lb(options_path="/api/x"))
     report_statuses(sim, {IP_A: ("200", "404"), IP_B: ("200", "501")})
@@ -77,7 +74,6 @@ def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
     assert alert.next.startswith("set path to a page that works")
 
 
-@pytest.mark.slow
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
     sim = published_sim(website_lb())
     report_statuses(sim, {IP_A: ("200", ""), IP_B: ("200", "")})
@@ -88,7 +84,6 @@ def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
     assert sim.dns(WWW) == (IP_A,)
 
 
-@pytest.mark.slow
 def test_changed_front_page_still_advises_learn_while_options_succeeds() -> None:
     sim = published_sim(website_lb(options_path="/api/x"))
     report_statuses(sim, {IP_A: ("200", "404"), IP_B: ("200", "404")})

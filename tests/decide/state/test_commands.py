@@ -47,7 +47,6 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
     assert sim.dns(names[0]) == (A,)
 
 
-@pytest.mark.slow
 def test_second_drain_extends_the_expiry_of_the_first() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
@@ -129,7 +128,6 @@ def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
     assert sim.command("clear", spelling).ok
 
 
-@pytest.mark.slow
 def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     """A deployment can be repeated."""
     fra_endpoint = replace(make_endpoint(f"tcp://{A}:80"), site="fra")

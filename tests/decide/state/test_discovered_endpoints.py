@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
-
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import (
     LeaseChanged,
@@ -130,7 +128,6 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     assert (sim.dns(WWW), len(sim.applied_plans)) == ((IP_A, IP_B), plan_count)
 
 
-@pytest.mark.slow
 def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.wait(50)
@@ -149,7 +146,6 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
     assert [monitor.host for monitor in follower.status.monitors.monitors] == [IP_A]
 
 
-@pytest.mark.slow
 def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = published_sim(*(f"192.0.2.{i}" for i in range(1, 9)))
@@ -167,7 +163,6 @@ def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     assert sim.dns(WWW) == (IP_B, IP_C), "an ordinary change"
 
 
-@pytest.mark.slow
 def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     """Rule 4.4 of `safety.md`."""
     addresses = tuple(f"192.0.2.{i}" for i in range(10, 30))
@@ -178,7 +173,6 @@ def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     assert "held-withdrawal" in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
     ipv6_address = "2001:db8::4"
@@ -193,7 +187,6 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((IP_C,), (), [])
 
 
-@pytest.mark.slow
 def test_failed_addresses_that_are_still_listed_do_not_count_as_dropped() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = published_sim(IP_A, IP_B, IP_C, IP_D)
@@ -257,7 +250,6 @@ def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> Non
     assert [monitor.host for monitor in sim.status.monitors.monitors] == [IP_A, IP_B, IP_C]
 
 
-@pytest.mark.slow
 def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     """Rule 4.12 of `safety.md`."""
     sim = published_sim(IP_A, IP_B, failback="manual")
@@ -289,7 +281,6 @@ def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     assert not sim.state.checkpoint.guard.kept_out
 
 
-@pytest.mark.slow
 def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
     policy = Policy(when_all_down="fallback", fallback=(IP_C,), fallback_names=("sorry.example",))
     unresolved_policy = replace(policy, fallback=())

@@ -145,7 +145,6 @@ def test_rejection_survives_restart_and_leader_change(
     ]
 
 
-@pytest.mark.slow
 def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
     sim, _ = sim_with_rejected_change(set_up_held_adoption)
     sim = vote_and_wait(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP_VOTES)
@@ -159,7 +158,6 @@ def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Transition) 
     assert not change(sim, votes_by_ip).state.operator.dropped
 
 
-@pytest.mark.slow
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
     sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
@@ -167,7 +165,6 @@ def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -
     assert not restart(sim, votes_by_ip).state.operator.dropped
 
 
-@pytest.mark.slow
 def test_rejected_configuration_stays_rejected_while_another_member_leads() -> None:
     usual_settings = settings(make_balancer(WWW, A, B), digest="usual")
     other_settings = settings(make_balancer(WWW, A, B, IP_C), digest="other")
@@ -286,7 +283,6 @@ def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
     assert (sim.alert_kinds(), sim.dns(WWW)) == ([], ALL_IPS)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "held", [set_up_held_adoption, set_up_held_withdrawal, set_up_held_failback]
 )
@@ -302,7 +298,6 @@ def test_rejection_survives_a_brief_removal_of_its_name(held: HeldChangeSetup) -
     assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("held", [set_up_held_adoption, set_up_held_withdrawal])
 def test_rejection_for_a_removed_name_lapses_after_ten_minutes(held: HeldChangeSetup) -> None:
     sim, _ = sim_with_rejected_change(held)

@@ -79,7 +79,6 @@ def test_restart_neither_ends_nor_renews_it(downtime_s, left_s):
     assert not reserved(sim)
 
 
-@pytest.mark.slow
 def test_step_of_the_wall_clock_does_not_end_it():
     sim = reserved_sim()
     sim.now = Now(sim.now.mono, sim.now.boot, sim.now.wall + 3600)
@@ -87,7 +86,6 @@ def test_step_of_the_wall_clock_does_not_end_it():
     assert reserved(sim)
 
 
-@pytest.mark.slow
 def test_it_lasts_while_a_source_cannot_be_read():
     sim = reserved_sim()
     sim.feed(EndpointsDiscovered({}, ()))
@@ -122,7 +120,6 @@ def test_name_that_a_file_keeps_declared_is_reserved_too():
     assert not reserved(sim)
 
 
-@pytest.mark.slow
 def test_team_that_churns_names_loses_only_its_own_reservations(monkeypatch):
     monkeypatch.setattr(name_reservations, "TABLE_NAMES_MAX", 3)
     sim = new_sim(names_max=3)

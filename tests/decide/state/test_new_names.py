@@ -102,7 +102,6 @@ def test_name_that_has_worked_pages_also_after_a_restart(when_all_down, with_lea
     assert is_paging(sim)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("when_all_down", ["keep", "none"])
 def test_name_that_has_worked_pages_after_its_object_is_recreated(when_all_down):
     sim = declare(make_sim(when_all_down).start(), "up")
@@ -111,7 +110,6 @@ def test_name_that_has_worked_pages_after_its_object_is_recreated(when_all_down)
     assert is_paging(declare(sim, "down"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_written", [True, False])
 @pytest.mark.parametrize("restarts", [True, False])
 def test_name_published_without_passing_stays_new_when_recreated(is_written, restarts):
@@ -182,7 +180,6 @@ def test_dry_run_knows_new_names_too():
     assert is_paging(sim)
 
 
-@pytest.mark.slow
 def test_outage_has_a_namespace_only_while_all_its_names_share_it():
     sim = declare(make_sim().start(), "up")
     declare(sim, "up", [f"blog.{DOMAIN}"], IP_B, namespace="blog")

@@ -52,7 +52,6 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
     old_sim = start_sim()
     assert old_sim.command("pause", expires_wall=old_sim.now.wall + HOUR_S).ok
@@ -76,7 +75,6 @@ def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup(
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> None:
     """Without a battery, a boot starts in 1970. What expired meanwhile is lifted a minute later."""
     old_sim = start_sim()
@@ -91,7 +89,6 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> None:
     old_sim = start_sim()
     sim = reboot(old_sim, downtime_s=60, ahead_s=-8 * HOUR_S)
@@ -105,7 +102,6 @@ def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> Non
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_temporary_forward_clock_jump_expires_no_override() -> None:
     sim = start_sim()
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok

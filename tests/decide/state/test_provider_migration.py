@@ -91,7 +91,6 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     assert len(sim.held_ids()) == (expected_ips == THREE_IPS)
 
 
-@pytest.mark.slow
 def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim = sim_at_location(
         "b",
@@ -108,7 +107,6 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
     assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b", "example.org@previous": "a"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("capabilities", [NO_MARKER_CAPABILITIES, MARKER_CAPABILITIES])
 def test_records_at_the_previous_server_are_reported_until_they_are_released(
     capabilities: Capabilities,
@@ -131,7 +129,6 @@ def test_new_owner_id_at_the_same_server_abandons_nothing() -> None:
     assert "released" not in vote_and_wait(sim.start()).alert_kinds()
 
 
-@pytest.mark.slow
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
     """A crash between the two must not turn unmanaged records into ours."""
     sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
@@ -149,7 +146,6 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
     assert new_sim.dns(NAME) == (FOREIGN_IP,)
 
 
-@pytest.mark.slow
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
     state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
@@ -173,7 +169,6 @@ def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     assert upgraded_sim.state.checkpoint.places == {ALL_ZONES_KEY: "a"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_our_marker", [True, False])
 def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
     has_our_marker: bool,
@@ -245,7 +240,6 @@ def test_follower_shows_records_published_by_a_member_with_another_location() ->
     assert sim.status.loadbalancers[NAME].published == THREE_IPS
 
 
-@pytest.mark.slow
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
     state, markers_by_zone = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
     for term, location in enumerate("bab", 1):
@@ -260,7 +254,6 @@ def test_leader_change_between_different_provider_locations_needs_no_approval() 
         state, markers_by_zone = sim.state, sim.markers_by_zone
 
 
-@pytest.mark.slow
 def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
     """A shared directory that is mounted elsewhere on this member."""
     other_name = "api.example.org"
@@ -308,7 +301,6 @@ def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
     assert (sim.state, sim.markers_by_zone) == (state, {})
 
 
-@pytest.mark.slow
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     old_sim = sim_at_location(
         "a", StoredState(), NAME, REMOVED_NAME, capabilities=MARKER_CAPABILITIES

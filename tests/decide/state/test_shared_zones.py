@@ -114,7 +114,6 @@ def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
     }
 
 
-@pytest.mark.slow
 @each_transition
 @pytest.mark.parametrize(
     "providers",
@@ -192,7 +191,6 @@ def test_drains_and_held_changes_stay_with_their_provider(
         assert set(ALL_IPS) - set(sim.dns(name)) == {ALL_IPS[0 if provider == "out" else 1]}
 
 
-@pytest.mark.slow
 @each_transition
 def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transition) -> None:
     sim = sim_with_added_provider()
@@ -203,7 +201,6 @@ def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transiti
     assert (sim.dns(WWW), sim.held_ids()) == (ALL_IPS[2:], [])
 
 
-@pytest.mark.slow
 @each_transition
 def test_a_pause_stays_with_its_provider(change: Transition) -> None:
     sim = sim_with_added_provider()
@@ -214,7 +211,6 @@ def test_a_pause_stays_with_its_provider(change: Transition) -> None:
     assert sim.dns(f"{WWW}@in") == ALL_IPS
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "old_provider",
     [EXTERNAL_PROVIDER, replace(EXTERNAL_PROVIDER, name="")],
@@ -284,7 +280,6 @@ def test_records_at_a_removed_provider_are_reported_until_they_are_released(
     assert released_alert_subjects(vote_and_wait(restart(sim, *stages[-1]))) == []
 
 
-@pytest.mark.slow
 @each_transition
 def test_restored_provider_ends_the_warning_about_its_records(change: Transition) -> None:
     sim = vote_and_wait(reload(start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), EXTERNAL_PROVIDER))
@@ -297,7 +292,6 @@ def test_renamed_provider_abandons_nothing() -> None:
     assert released_alert_subjects(vote_and_wait(sim)) == []
 
 
-@pytest.mark.slow
 @each_transition
 def test_added_provider_does_not_publish_a_drained_server(change: Transition) -> None:
     sim = start_sim(EXTERNAL_PROVIDER)
@@ -326,7 +320,6 @@ def split_view_settings(*providers: ProviderSettings) -> Settings:
     return settings(*lbs, providers=providers, owner_id="owner")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command_kind", ["drain", "force-down"])
 def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
     command_kind: str,
@@ -345,7 +338,6 @@ def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
     assert "10.0.0.1" in vote_and_wait(sim).dns(f"{WWW}@in")
 
 
-@pytest.mark.slow
 def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
     sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     sim.settings = split_view_settings(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
@@ -401,7 +393,6 @@ def test_readded_provider_does_not_inherit_drains_that_excluded_it(
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
-@pytest.mark.slow
 @each_transition
 def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(
     change: Transition,
@@ -415,7 +406,6 @@ def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(
     )
 
 
-@pytest.mark.slow
 @each_transition
 def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Transition) -> None:
     sim = start_sim(EXTERNAL_PROVIDER)
@@ -434,7 +424,6 @@ def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Tra
     ] == [WWW]
 
 
-@pytest.mark.slow
 def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
     sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
@@ -447,7 +436,6 @@ def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
     assert (vote_and_wait(sim).dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("providers", "internal_ips"),
     [((EXTERNAL_PROVIDER,), ALL_IPS[1:]), ((EXTERNAL_PROVIDER, INTERNAL_PROVIDER), ALL_IPS)],
@@ -468,7 +456,6 @@ def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgr
     assert sim.dns(f"{WWW}@in") == internal_ips
 
 
-@pytest.mark.slow
 def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
     sim = sim_with_added_provider()
     assert sim.command("force-down", ALL_IPS[0], lb=f"{WWW}@out").ok
@@ -486,7 +473,6 @@ def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
     assert [(c.key.name, c.after) for c in dry_sim.status.changes] == [(f"{WWW}@in", ALL_IPS[1:])]
 
 
-@pytest.mark.slow
 def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> None:
     def discovery_settings(*providers: ProviderSettings) -> Settings:
         base_settings = make_settings(*providers)
@@ -516,7 +502,6 @@ def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
     )
 
 
-@pytest.mark.slow
 def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
     """Release 0.1.0 stores the state in this way."""
     sim = start_sim(replace(EXTERNAL_PROVIDER, name=""))
@@ -528,7 +513,6 @@ def test_state_without_locations_grants_no_ownership_but_drains_at_both_provider
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ("198.51.100.9",))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["", "renamed"])
 def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> None:
     sim = sim_with_added_provider()
@@ -543,7 +527,6 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
     assert sim.status.released_names == (WWW if name else f"{WWW}@out",)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("only_provider", ["", "in"])
 def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_provider: str) -> None:
     sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER, only_provider=only_provider)
@@ -563,7 +546,6 @@ def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_prov
     assert {sim.dns(name) for name in lb_names} == {ALL_IPS}
 
 
-@pytest.mark.slow
 def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
     sim = sim_with_added_provider()
     assert sim.command("drain", ALL_IPS[0], lb=WWW).ok
@@ -583,7 +565,6 @@ def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
     assert not sim.command("drain", ALL_IPS[0], lb=f"{WWW}@nowhere").ok
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "providers",
     [(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (INTERNAL_PROVIDER,)],

@@ -26,7 +26,6 @@ def published_count(sim: ControllerSim) -> int:
     return sum(len(values) for _, values in sim.records.values())
 
 
-@pytest.mark.slow
 def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     """However long the process has run: the memory's age counts from when it was composed."""
     sim = ControllerSim(settings(*LBS)).start()
@@ -43,7 +42,6 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.slow
 def test_a_new_lease_does_not_reset_flaps() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B), guard=GuardSettings(1.0))).start()
     sim.vote_all("up")
@@ -94,7 +92,6 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
     assert "state-store" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() -> None:
     """In a cluster, losing the lease fails every pending commit, even with a working disk."""
     sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()

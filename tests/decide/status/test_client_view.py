@@ -41,7 +41,6 @@ def test_failover_time_counts_from_the_first_failed_check() -> None:
     assert failover_times_s(sim) == [pytest.approx(0.5, abs=0.1)]
 
 
-@pytest.mark.slow
 def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -> None:
     sim = healthy_sim()
     sim.vote(sim.settings.agents[0], {IP_B: "down"})
@@ -127,7 +126,6 @@ def test_address_in_dns_that_fails_without_a_majority_may_affect_clients() -> No
     }
 
 
-@pytest.mark.slow
 def test_health_events_account_for_every_name_of_a_shared_server() -> None:
     lbs = (make_balancer(f"n{index:02}.example.org", IP_A) for index in range(21))
     sim = ControllerSim(settings(*lbs)).start()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
-
 from dnslb.decide.events_and_actions import (
     Action,
     Log,
@@ -55,7 +53,6 @@ def test_address_with_two_checks_logs_each_transition_once():
     assert sim.fields_by_kind["verdict"] == {"lb": WWW}
 
 
-@pytest.mark.slow
 def test_transition_names_the_check_that_failed_alone():
     sim = healthy_sim()
     monitors = sim.status.monitors

@@ -31,7 +31,6 @@ def sync_and_get_reports(leader: ControllerSim, follower: ControllerSim) -> list
     return [text for kind, text in follower.log if kind == "elsewhere"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("address", [IP_B, IPV6])
 def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(address: str) -> None:
     leader, follower = start_leader_and_follower()

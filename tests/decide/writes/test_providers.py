@@ -6,8 +6,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-import pytest
-
 from dnslb.decide.events_and_actions import (
     Action,
     Event,
@@ -89,7 +87,6 @@ def test_unresponsive_provider_does_not_delay_other_providers() -> None:
     assert sim.dns(WWW) == ()
 
 
-@pytest.mark.slow
 def test_record_ownership_at_each_provider_survives_a_restart() -> None:
     sim = make_sim()
     sim.start()
@@ -153,7 +150,6 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     assert lb_view.sentence.startswith("not updated, because the zone lookup failed")
 
 
-@pytest.mark.slow
 def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -> None:
     sim = make_sim()
     sim.start()

@@ -114,7 +114,6 @@ def test_a_removed_rrset_is_expected_to_be_absent() -> None:
     assert latest_change(sim, API).state == "published"
 
 
-@pytest.mark.slow
 def test_verification_changes_nothing_that_is_written() -> None:
     sim = applied_sim()
     write_count = len(sim.applied_plans)
@@ -184,7 +183,6 @@ def restart(sim: ControllerSim, **options: object) -> ControllerSim:
     return ControllerSim(new_settings, records=sim.records, now=sim.now, state=sim.state).start()
 
 
-@pytest.mark.slow
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
     sim = restart(applied_sim())
@@ -236,7 +234,6 @@ def test_instance_stays_the_writer_through_a_brief_lapse_of_the_lease() -> None:
     assert sim.status.zones[ZONE].propagating_names is None
 
 
-@pytest.mark.slow
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     sim = restart(applied_sim())
     old_expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
@@ -253,7 +250,6 @@ def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation(
     assert expectation.rrset == RRset(WWW_KEY, 60, (A,))
 
 
-@pytest.mark.slow
 def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
     sim = applied_sim()
     sim.publish(WWW, "192.0.2.99")

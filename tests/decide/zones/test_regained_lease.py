@@ -46,7 +46,6 @@ def test_regained_lease_writes_at_once(sim, gap_s):
     assert sim.dns(WWW) == (B, IP_C)
 
 
-@pytest.mark.slow
 def test_lost_leases_neither_shorten_nor_restart_a_new_leaders_wait(sim):
     token = sim.make_lease(term=2).token
     sim.feed(LeaseChanged(None))
@@ -63,7 +62,6 @@ def test_lost_leases_neither_shorten_nor_restart_a_new_leaders_wait(sim):
     assert A not in sim.dns(WWW)
 
 
-@pytest.mark.slow
 def test_single_instance_waits_after_another_process_held_its_lock(sim):
     sim.feed(LeaseChanged(None))
     sim.vote_all({A: "down"})
@@ -98,7 +96,6 @@ def test_zone_that_moved_without_the_lease_is_read_again(sim):
     assert sim.pending_reads
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["other leader", "timeout"])
 def test_zone_error_lasts_through_brief_losses_of_the_lease(sim, ending):
     sim.refuse_writes(Failure("temporary", "HTTP 500"))

@@ -66,7 +66,6 @@ def assert_failover_works(sim: ZoneMoveSim) -> None:
     assert set(sim.status.zones) == set(sim.zones)
 
 
-@pytest.mark.slow
 def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     sim = zone_move_sim(ORG)
     sim.set_zones(ORG, SUB)
@@ -75,7 +74,6 @@ def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     assert_failover_works(sim)
 
 
-@pytest.mark.slow
 def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name() -> None:
     """The refusal alone would not explain the problem."""
     sim = zone_move_sim(ORG)
@@ -142,7 +140,6 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     assert lb_view.sentence == f"not updated, because {reason}"
 
 
-@pytest.mark.slow
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
     """An endpoint of all names failed meanwhile.
 
@@ -170,7 +167,6 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     assert not sim.held_ids()
 
 
-@pytest.mark.slow
 def test_child_zone_merged_into_its_parent_is_detected() -> None:
     sim = zone_move_sim(ORG, SUB)
     sim.set_zones(ORG)
@@ -178,7 +174,6 @@ def test_child_zone_merged_into_its_parent_is_detected() -> None:
     assert_failover_works(sim)
 
 
-@pytest.mark.slow
 def test_names_recover_when_a_missing_zone_reappears() -> None:
     """While no server has the zone, its names stay assigned to it, and no other zone is touched."""
     sim = zone_move_sim(ORG, SUB)
@@ -192,7 +187,6 @@ def test_names_recover_when_a_missing_zone_reappears() -> None:
     assert_failover_works(sim)
 
 
-@pytest.mark.slow
 def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     sim = ZoneMoveSim(
         settings(make_balancer(WWW, "192.0.2.1"), make_balancer("www.example.net", "192.0.2.2")),
@@ -220,7 +214,6 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     assert sim.dns("www.example.net") == ("192.0.2.2",)
 
 
-@pytest.mark.slow
 def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     old_sim = zone_move_sim(ORG)
     old_sim.set_zones(ORG, SUB)
@@ -231,7 +224,6 @@ def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     assert_failover_works(sim)
 
 
-@pytest.mark.slow
 def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     """It is neither drift to repair nor a record that we own."""
     sim = zone_move_sim(ORG)
@@ -243,7 +235,6 @@ def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     assert len(sim.dns(SUBZONE_NAME_B)) == 2
 
 
-@pytest.mark.slow
 def test_sync_detects_a_zone_move_immediately_under_the_report_drift_policy() -> None:
     sim = zone_move_sim(ORG, drift="report")
     sim.set_zones(ORG, SUB)

@@ -18,7 +18,6 @@ def outages(sim: ControllerSim) -> list[StatusAlert]:
     return [alert for alert in sim.status.attention if alert.kind == "outage"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name_count", "failed_count", "start"),
     [
@@ -35,7 +34,6 @@ def test_text_starts_with_the_servers(name_count: int, failed_count: int, start:
     assert alert.sentence.startswith(start)
 
 
-@pytest.mark.slow
 def test_totals_include_the_failures_of_other_outages() -> None:
     sim = shared_servers_sim(6, FIRST)
     sim.wait(70)
@@ -60,7 +58,6 @@ def test_totals_omit_replicas_while_their_name_has_enough_addresses() -> None:
         assert alert.sentence.startswith(f"{count} of 5 servers ")
 
 
-@pytest.mark.slow
 def test_next_step_lists_at_most_five_ids() -> None:
     (alert,) = outages(shared_servers_sim(5, FIRST))
     assert f"dnslbctl approve {' '.join(alert.facts.held_ids)}," in alert.next
@@ -79,7 +76,6 @@ def test_cause_has_the_name_that_is_down_and_only_its_servers(other_count: int) 
     assert FIRST not in cause
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("priorities", [[PRIMARY + STANDBY], [PRIMARY, STANDBY]])
 def test_page_for_lost_ipv4_includes_the_earlier_failures(
     priorities: list[tuple[str, ...]],
