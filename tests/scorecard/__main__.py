@@ -21,7 +21,7 @@ from tests.scorecard.case import Case, parse_case
 from tests.scorecard.judge import judge
 from tests.scorecard.observation import Observation
 from tests.scorecard.processes import map_in_processes
-from tests.scorecard.record import Score, read_record, summarize, write_record
+from tests.scorecard.record import RECORD_PATH, Score, read_record, summarize, write_record
 from tests.scorecard.timeline import describe_clients, describe_timeline
 
 
@@ -83,16 +83,19 @@ def main(arguments: list[str]) -> int:
         score = Score(observation.case, judge(observation), percent).with_cause_of(recorded)
         scores[score.case] = score
         print(score, flush=True)
-        if recorded and score.is_worse_than(recorded):
+        if recorded is None:
+            print("  not compared, because it is not in the record", flush=True)
+        elif score.is_worse_than(recorded):
             worse_count += 1
-            print(f"  WORSE than {recorded}", flush=True)
-        elif recorded and recorded.is_worse_than(score):
+            print(f"  WORSE than the record: {recorded}", flush=True)
+        elif recorded.is_worse_than(score):
             better_count += 1
-            print(f"  better than {recorded}", flush=True)
+            print(f"  better than the record: {recorded}", flush=True)
     print(*summarize(scores.values()), sep="\n")
     print(f"{better_count} better and {worse_count} worse than the record")
     if options.update:
         write_record((record | scores).values())
+        print(f"updated {RECORD_PATH}")
     return 1 if worse_count else 0
 
 

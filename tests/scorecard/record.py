@@ -71,5 +71,7 @@ def summarize(scores: Collection[Score]) -> list[str]:
     counts = Counter(score.cause for score in scores if score.faults)
     lines = [f"{len(scores) - counts.total()} of {len(scores)} cases are right"]
     for cause, count in counts.most_common():
-        lines.append(f"{count:4} {cause}: {CAUSES.get(cause, 'Read the timeline of the case.')}")
+        lines.append(
+            f"{count:4} {cause}: {CAUSES.get(cause, 'Run a case alone for its timeline.')}"
+        )
     return lines

@@ -115,6 +115,22 @@ def test_page_must_be_open_during_the_outage_and_concern_it(spans, subject, faul
     assert fault in judge(observe("two/ipv4/1/shared-120")._replace(messages=messages))
 
 
+@pytest.mark.parametrize(
+    ("event", "paged_at", "is_missed"),
+    [
+        ("shared-120", 60, False),
+        ("shared-120", 61, True),
+        ("shared-120/down-after", 80, False),
+        ("shared-120/down-after", 81, True),
+        ("crash", 61, True),  # Clients skip the address, but it is a wrong answer.
+    ],
+)
+def test_page_must_come_within_a_minute(event, paged_at, is_missed):
+    observation = observe(f"two/ipv4/1/{event}", incidents=["critical"])
+    observation.messages[0] = observation.messages[0]._replace(at=paged_at)
+    assert ("missed-page" in judge(observation)) == is_missed
+
+
 def test_brief_withdrawal_does_not_restart_the_time():
     observation = observe("two/ipv4/1/silent", [WEB2], 50)
     observation.writes[:0] = [Write(25, "s1", (WEB2,)), Write(26, "s1", (WEB1, WEB2))]
