@@ -47,3 +47,11 @@ def test_single_target_needs_only_a_plain_record(loader: ConfigLoader):
 )
 def test_check_that_no_standby_affects_gets_no_warning(loader: ConfigLoader, old: str, new: str):
     assert cname_warnings(loader, CONFIG.replace(old, new)) == []
+
+
+def test_names_after_the_tenth_are_only_counted(loader: ConfigLoader):
+    keys = 'record = "CNAME"\nendpoints = ["https://pool.example.org/"]\n'
+    tables = "".join(f'[lb."n{n}.example.org"]\n{keys}' for n in range(299))
+    warnings = loader.warnings(CONFIG + tables)
+    assert sum("is a CNAME to" in warning for warning in warnings) == 10
+    assert warnings[-1].startswith("290 more warnings about CNAMEs to a name with a standby; ")

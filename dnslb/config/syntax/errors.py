@@ -14,9 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from dnslb.api.text import plural
 from dnslb.errors import ConfigError, InvalidValue, Problem
 
 PROBLEMS_MAX = 1000
+_WARNINGS_PER_TOPIC_MAX = 10
 _VALUE_SHOWN_LENGTH_MAX = 80
 _LINE_NUMBER_RE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY_RE = re.compile(r"[A-Za-z0-9_-]+")
@@ -40,6 +42,7 @@ class ProblemCollector:
     def __init__(self) -> None:
         self._errors: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
+        self._warnings_by_topic: dict[str, set[Problem]] = {}
         self._paths_by_name: dict[str, Path] = {}
         self._omitted_count = 0
         self.errors_added = 0
@@ -75,6 +78,13 @@ class ProblemCollector:
         if all(warning.sentence != message for warning in self._warnings):
             self.warn(location, message)
 
+    def warn_limited(self, location: str, message: str, *, topic: str) -> None:
+        """Record a warning that every name may get; after the first few, only count it."""
+        similar = self._warnings_by_topic.setdefault(topic, set())
+        similar.add(Problem(location, message))
+        if len(similar) <= _WARNINGS_PER_TOPIC_MAX:
+            self.warn(location, message)
+
     def record_path(self, name: str, path: Path) -> None:
         """Record the path given for setting ``name``, so that one warning can list all relative
         paths.
@@ -96,6 +106,9 @@ class ProblemCollector:
     @property
     def warnings(self) -> tuple[str, ...]:
         messages = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
+        for topic, similar in self._warnings_by_topic.items():
+            if (omitted_count := len(similar) - _WARNINGS_PER_TOPIC_MAX) > 0:
+                messages.append(describe_omitted_warnings(omitted_count, topic))
         is_in_cwd = self.file_path is not None and self.file_path.absolute().parent == Path.cwd()
         return (*messages, *(() if is_in_cwd else _relative_path_warnings(self._paths_by_name)))
 
@@ -134,6 +147,11 @@ class ProblemCollector:
     def raise_if_errors(self) -> None:
         if self._errors:
             raise ConfigProblems(self.problems, self.warnings)
+
+
+def describe_omitted_warnings(count: int, topic: str) -> str:
+    """Return the line that replaces the warnings beyond a limit."""
+    return f"{plural(count, 'more warning')} about {topic}; fix those above to see the rest"
 
 
 def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:

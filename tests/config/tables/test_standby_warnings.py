@@ -51,3 +51,11 @@ def test_each_affected_name_gets_its_warning(loader):
     lines = "".join(f'"{label}.example.org" = [{PAIR}, "tcp://{{web}}:443"]\n' for label in "abc")
     warnings = loader.warnings(f"{SERVERS}\n[lb]\n{lines}")
     assert len([warning for warning in warnings if "is not a standby" in warning]) == 3
+
+
+@pytest.mark.parametrize(("count", "rest"), [(11, "1 more warning"), (300, "290 more warnings")])
+def test_names_after_the_tenth_are_only_counted(loader, count, rest):
+    lines = "".join(f'"n{n}.example.org" = [{PAIR}, "tcp://{{web}}:443"]\n' for n in range(count))
+    warnings = loader.warnings(f"{SERVERS}\n[lb]\n{lines}")
+    assert sum("is not a standby" in warning for warning in warnings) == 10
+    assert warnings[-1] == f"{rest} about ineffective standbys; fix those above to see the rest"
