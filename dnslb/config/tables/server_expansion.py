@@ -42,6 +42,7 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.grouping import group_pairs
 from dnslb.model.typo_hints import typo_hint
 
+_EXAMPLE_SERVERS_MAX = 7
 _BRACE_IN_HOST_RE = re.compile(r"\w+://[^/?#@{}]*[{}][^/?#@]*(?:/.*)?")
 _HOST_WITH_PORT_OR_PATH_RE = re.compile(r"\{?([\w-]+(?:\.ipv[46])?)\}?(:\d+|(?::\d+)?/[\w./-]*)")
 _LINES_SHOWN_MAX = 50
@@ -121,7 +122,7 @@ class ServerExpander:
                     )
                 else:
                     new_items = self._expand(reference, origin, position)
-                    _reject_repetition(reference, new_items, earlier_by_check)
+                    _reject_repetition(reference, new_items, earlier_by_check, references)
                 items += new_items
                 earlier_by_check.update((_check_key(item), item) for item in new_items)
         return [item.value for item in items], _ExpandedOrigin(origin, items)
@@ -321,7 +322,10 @@ def _check_key(item: _Item) -> str:
 
 
 def _reject_repetition(
-    reference: Reference, items: list[_Item], earlier_by_check: dict[str, _Item]
+    reference: Reference,
+    items: list[_Item],
+    earlier_by_check: dict[str, _Item],
+    all_references: Sequence[Reference | None],
 ) -> None:
     """Raise `InvalidValue` if the load balancer already has one of a reference's endpoints."""
     if repeated := [item for item in items if _check_key(item) in earlier_by_check]:
@@ -329,7 +333,7 @@ def _reject_repetition(
         hint = ""
         if _priority(repeated[0]) != _priority(earlier_by_check[_check_key(repeated[0])]):
             hint = _standby_hint(
-                reference, repeated[0].server, [*earlier_by_check.values(), *items]
+                all_references, repeated[0].server, [*earlier_by_check.values(), *items]
             )
         raise InvalidValue(f"{name} is listed twice: here, and earlier in this list{hint}")
 
@@ -338,13 +342,15 @@ def _priority(item: _Item) -> object:
     return as_table(item.value).get("priority", 0)
 
 
-def _standby_hint(reference: Reference, server: str, items: list[_Item]) -> str:
+def _standby_hint(references: Sequence[Reference | None], server: str, items: list[_Item]) -> str:
     """Return how to give ``server`` another priority than its group; "" if it is the only one."""
     others = {item.server: _priority(item) for item in items if item.server not in ("", server)}
     if not others:
         return ""
     hint = "; for a standby, list the group's servers one by one instead of the group"
-    if reference.url or any(others.values()):
+    # The operator may paste the example, so it must select the same endpoints as the whole list.
+    is_plain_pair = len(references) == 2 and all(r and not (r.url or r.family) for r in references)
+    if not is_plain_pair or any(others.values()) or len(others) > _EXAMPLE_SERVERS_MAX:
         return hint
-    primaries = join_limited([f'"{name}"' for name in others])
+    primaries = ", ".join(f'"{name}"' for name in others)
     return f"{hint}, as in [{primaries}, {standby_entry(server)}]"

@@ -66,6 +66,8 @@ def test_error_shows_endpoints_that_load(loader, endpoints, keys, suggestion):
         ('web3 = ["192.0.2.3 backup"]', '{ address = "192.0.2.3", priority = 1 }'),
         ('[servers.eu.example.org]\nweb3 = ["192.0.2.3"]', "a group's name cannot contain dots"),
         ('[lb]\ncheck = "smtp"', '"smtp://192.0.2.1"'),
+        ('web3 = { port = 3000, address = "192.0.2.3" }', '"http://192.0.2.3:3000/"'),
+        ('web3 = { backup = true, address = "192.0.2.3" }', '"192.0.2.3", priority = 1'),
         ("backup = true", "priority = 1"),
         ("[lb]\nbackup = true", "priority = 1"),
     ],
@@ -102,3 +104,18 @@ def test_advice_does_not_repeat_a_url(loader, key):
 def test_valid_endpoint_that_resembles_a_mistake_still_loads(loader, endpoint):
     servers = '[servers.servers]\nbackup = ["192.0.2.1"]\ndb = ["192.0.2.2"]\n'
     assert loader.problems(f'{servers}{LB}endpoints = ["{endpoint}"]') == []
+
+
+@pytest.mark.parametrize(
+    "endpoints",
+    [
+        '"web.ipv4", { address = "web2", priority = 1 }',
+        '"192.0.2.7", "web", { address = "web2", priority = 1 }',
+        '"web", { address = "web2", priority = 1 }, "spare"',
+        '"app", { address = "app2", priority = 1 }',
+    ],
+)
+def test_standby_advice_omits_an_example_that_would_change_the_endpoints(loader, endpoints):
+    apps = "".join(f'app{n} = ["198.51.100.{n}"]\n' for n in range(1, 13))
+    [problem] = loader.problems(f"{SERVERS}[servers.app]\n{apps}{LB}endpoints = [{endpoints}]")
+    assert problem.endswith("list the group's servers one by one instead of the group")
