@@ -226,7 +226,8 @@ def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     fail_endpoints(sim, "192.0.2.1")
     assert outage_details(sim) == [
         (
-            f"This affects {LISTED_NAMES} and 7 other names; {WITHDRAWN_TEXT}"
+            f"This affects {LISTED_NAMES} and 7 other names; "
+            "the failed address was withdrawn from DNS"
             ". Last check of 192.0.2.1: connection refused"
         )
     ]

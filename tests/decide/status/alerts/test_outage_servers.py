@@ -127,3 +127,20 @@ def test_partly_failed_server_is_reported_with_the_error_of_a_real_check() -> No
         "s1.example.org, s2.example.org and 1 other name; the failed addresses were withdrawn from "
         "DNS. Last check of 192.0.2.1: HTTP 502"
     )
+
+
+@pytest.mark.parametrize(
+    ("minimums", "text"),
+    [
+        ((1, 1, 1, 1), "was withdrawn from DNS"),
+        ((3, 3, 3, 3), "is still in DNS to satisfy min-published"),
+        ((1, 1, 3, 3), "is still in DNS for some names to satisfy min-published"),
+    ],
+)
+def test_one_address_in_many_names_is_singular(minimums: tuple[int, ...], text: str) -> None:
+    lbs = (
+        make_balancer(f"n{index}.example.org", *SERVERS, min_published=minimum)
+        for index, minimum in enumerate(minimums)
+    )
+    (alert,) = outages(harness.settle(harness.start(*lbs), FIRST))
+    assert f"; the failed address {text}." in alert.sentence
