@@ -85,7 +85,8 @@ def _has_one_typo(key: str, known_key: str) -> bool:
 
 
 def _has_similar_words(key: str, known_key: str) -> bool:
-    words, known_words = key_words(key), key_words(known_key)
+    words = key_words(key)
+    known_words = key_words(known_key)
     return len(words) == len(known_words) and all(map(_is_similar_word, words, known_words))
 
 
@@ -104,7 +105,8 @@ def _is_within_edits(left: str, right: str, edits: int) -> bool:
     if edits == 0 or abs(len(left) - len(right)) > edits:
         return False
     while left[:1] == right[:1]:
-        left, right = left[1:], right[1:]
+        left = left[1:]
+        right = right[1:]
     remainders = [(left[1:], right), (left, right[1:]), (left[1:], right[1:])]
     if left[:2] == right[:2][::-1]:
         remainders.append((left[2:], right[2:]))

@@ -173,7 +173,7 @@ class MonitorList:
 
     @cached_property
     def _interval_indexes_by_check(self) -> dict[object, dict[float, int]]:
-        """For each check apart from its interval: the index of its monitor at each interval."""
+        """The monitors' indexes, keyed by the check without its interval, and then by interval."""
         indexes: dict[object, dict[float, int]] = {}
         for index, monitor in enumerate(self.monitors):
             indexes.setdefault(_without_interval(monitor), {})[monitor.interval_s] = index

@@ -33,7 +33,7 @@ _NAMES_SHOWN_MAX = 3
 
 
 class Finding(Enum):
-    """What a drain or clear means for the site of a CNAME."""
+    """The effect of a drain or clear on the website of a CNAME."""
 
     WORKS = auto()
     HARMED = auto()  # it works only on the drained server, or fails only on the cleared one

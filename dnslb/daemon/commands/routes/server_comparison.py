@@ -88,7 +88,10 @@ def _excuse_of(record: Record, cleared: Collection[str]) -> Excuse | None:
 
 
 def _is_other_server(lb: LoadBalancerView, address: str, other: str) -> bool:
-    """Without server names, an address of the other family may be the same machine."""
+    """Return whether two addresses belong to different servers.
+
+    Without server names, an address of the other family may be the same machine.
+    """
     servers = lb.server_by_address
     if address in servers and other in servers:
         return servers[address] != servers[other]
