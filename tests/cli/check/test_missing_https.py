@@ -42,7 +42,7 @@ def test_warnings_that_are_not_shown_are_counted(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(main, "FAILURES_SHOWN_MAX", 1)
     path = tmp_path / "dnslb.toml"
     path.write_text(f'{TOML}\n"b.example" = ["web"]\n"c.example" = ["web"]')
-    assert main.run(["-cfg", str(path), *MINIMAL_ARGV], {}) == 0
+    assert main.run(["-cfg", str(path), "-state-dir", str(tmp_path), *MINIMAL_ARGV], {}) == 0
     warnings = capsys.readouterr().err
     assert warnings.count("fails on web2") == 1
     assert "warning: 2 more warnings about health checks; " in warnings
