@@ -14,7 +14,7 @@ from dnslb.alerts.recovery import STARTUP_GRACE_S
 from dnslb.alerts.resolution import unresolved_reason
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import LACKS_CHECK, Report
@@ -95,6 +95,22 @@ def test_failure_ends_when_the_failed_checks_pass_and_the_leader_sees_the_page()
     assert rollout.messages(90) == []
     endpoints = rollout.status.loadbalancers[EXTRA].endpoints
     assert not any("last seen down" in endpoint.reason for endpoint in endpoints)
+
+
+@pytest.mark.parametrize(
+    ("change", "pages"),
+    [
+        pytest.param({"interval_s": 2.0}, [], id="the same check at another interval"),
+        pytest.param({"port": 81}, ["firing failover-blocked"], id="another check"),
+    ],
+)
+def test_failure_ends_after_a_reload_only_if_the_same_check_passes(change: dict, pages: list[str]):
+    rollout = after_port_failure()
+    port_check, page_check = extra_balancer(A).endpoints
+    port_check = replace(port_check, monitor=replace(port_check.monitor, **change))
+    rollout.feed(SettingsChanged(settings(make_balancer(EXTRA, port_check, page_check))))
+    rollout.vote_all({A: "up"})
+    assert rollout.messages(90) == pages
 
 
 @pytest.mark.parametrize("vote", ["down", "unknown"])

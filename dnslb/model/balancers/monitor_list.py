@@ -16,7 +16,8 @@ from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 
 NEIGHBOURS_MAX = 20
-_without_interval = attrgetter(*(f.name for f in fields(Monitor) if f.name != "interval_s"))
+without_interval = attrgetter(*(f.name for f in fields(Monitor) if f.name != "interval_s"))
+"""Returns a monitor's key, which stays the same when only its interval changes."""
 
 
 class _NamesByAddress:
@@ -176,7 +177,7 @@ class MonitorList:
         """The monitors' indexes, keyed by the check without its interval, and then by interval."""
         indexes: dict[object, dict[float, int]] = {}
         for index, monitor in enumerate(self.monitors):
-            indexes.setdefault(_without_interval(monitor), {})[monitor.interval_s] = index
+            indexes.setdefault(without_interval(monitor), {})[monitor.interval_s] = index
         return indexes
 
     def find_in(self, other: MonitorList, monitor: Monitor) -> int | None:
@@ -187,7 +188,7 @@ class MonitorList:
         """
         if (index := other.index_of.get(monitor)) is not None:
             return index
-        check = _without_interval(monitor)
+        check = without_interval(monitor)
         if (theirs := other._interval_indexes_by_check.get(check)) is None:
             return None
         own = self._interval_indexes_by_check[check]
