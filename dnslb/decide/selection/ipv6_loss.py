@@ -43,10 +43,11 @@ def aaaa_kept_until(
     published = [c for c in ipv6 if c.is_in_dns and c.address not in unstable]
     record_mono = _last_worked_mono(published, health, context)
     due_mono = _stored_due_mono(published, health, context)
+    suspects = _suspect_addresses(health, context)
     until_by_priority: dict[float, float] = {}
     for priority, listed in group_pairs((p, c) for c in ipv6 for p in c.listed_priorities).items():
         peers = (c.address for c in ipv4 if c.priority == priority)
-        ipv4_times = (_working_since_mono(address, due_mono, health, context) for address in peers)
+        ipv4_times = (_working_since_mono(a, due_mono, suspects, health, context) for a in peers)
         ipv6_mono = min(record_mono, _last_worked_mono(listed, health, context))
         until_mono = max(min(ipv4_times, default=math.inf), ipv6_mono) + LAST_IPV6_WAIT_S
         if context.now.mono < until_mono:
@@ -97,15 +98,28 @@ def _stored_due_mono(
     return max((clock.stored_due_mono(down_after_s) for clock in clocks if clock), default=math.inf)
 
 
+def _suspect_addresses(health: BalancerHealth, context: EvaluationContext) -> set[str]:
+    """Return the addresses that an agent votes down, or whose last majority was against them."""
+    downs = health.counted_votes(context.votes).downs
+    checks = zip(health.lb.endpoints, health.indexes, strict=True)
+    voted_down = {endpoint.address for endpoint, index in checks if downs[index]}
+    return voted_down.union(context.last_seen_down)
+
+
 def _working_since_mono(
-    address: str, stored_due_mono: float, health: BalancerHealth, context: EvaluationContext
+    address: str,
+    stored_due_mono: float,
+    suspect_addrs: set[str],
+    health: BalancerHealth,
+    context: EvaluationContext,
 ) -> float:
     """Return since when a serving IPv4 address has been healthy without a failure, or inf.
 
     Unknown health interrupts nothing. Nor does a restart once the guarantee's deadline is running.
+    However, an unknown address proves nothing while there is a sign that it has failed too.
     """
     damper = health.dampers[address]
-    if damper.state != "up" and address in context.last_seen_down:
+    if damper.state != "up" and address in suspect_addrs:
         return math.inf
     since_mono = max(damper.up_since_mono or context.started_mono, damper.healthy_since_mono)
     failed_mono = max([damper.recovered_mono or -math.inf, *damper.failures_mono])
