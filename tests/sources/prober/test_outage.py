@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
+from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT
+from dnslb.sources.prober.scheduling.check_queue import QUEUE_SLOTS
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
+
+A6 = "2001:db8::1"
 
 
 def started() -> HostingSim:
@@ -242,6 +248,35 @@ def test_site_that_recovers_over_ipv4_is_checked_over_ipv6() -> None:
     sim.recheck(ipv4_pages[:1])
     sim.run(1)
     assert {sim.schedule.probes[page].vote.value for page in ipv6_pages} == {UP}
+
+
+@pytest.mark.parametrize("page_s", [0.05, 3.0])
+def test_ipv6_follows_ipv4_after_a_hang_before_aaaa_would_be_deleted(page_s: float) -> None:
+    for hang_s in range(40, 110, 7):
+        sim = HostingSim(name_count=40, interval_s=40.0, ipv6_addresses=(A6,)).run(60)
+        ipv6_pages = [replace(page, host=A6) for page in sim.pages]
+        sim.faults = dict.fromkeys(sim.pages + ipv6_pages, None)
+        sim.run(hang_s)
+        sim.faults = dict.fromkeys(sim.faults, (PASS_RESULT, page_s))
+        assert sim.run(90).reported(sim.faults) == {UP}
+        for pages in zip(sim.pages, ipv6_pages, strict=True):
+            ipv4_at, ipv6_at = (sim.schedule.probes[page].vote.changed_at for page in pages)
+            assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S, hang_s
+
+
+def test_ipv6_checks_skip_the_queue_only_once_ipv4_is_up() -> None:
+    sim = HostingSim(name_count=40, interval_s=40.0, ipv6_addresses=(A6,)).run(60)
+    pages = sim.pages_by_due_time()[-QUEUE_SLOTS:]
+    all_ipv6_pages = [replace(page, host=A6) for page in sim.pages]
+    ipv6_pages = [replace(page, host=A6) for page in pages]
+    sim.fail(pages + ipv6_pages)
+    sim.recheck(sim.faults)
+    assert sim.run(12).reported(sim.faults) == {DOWN}
+    sim.faults = dict.fromkeys(all_ipv6_pages, None) | dict.fromkeys(pages, (PASS_RESULT, 0.5))
+    sim.recheck(page for page in all_ipv6_pages if page not in ipv6_pages)
+    sim.recheck(pages)
+    assert sim.run(0.9).request_count(ipv6_pages) == 0
+    assert sim.run(0.6).request_count(ipv6_pages) == len(ipv6_pages)
 
 
 def test_failed_pages_do_not_wait_for_the_sweep_after_a_database_restart() -> None:
