@@ -5,12 +5,15 @@ evaluate and plan again, and would outdate the withdrawals that are waiting to b
 
 A vote that is held back stays up and has a failure reason, as after a first failed check. The other
 agents therefore recheck the monitor meanwhile, and this agent its anchors.
+
+A presumed failure is never held. Its reason alone makes it a down vote for whoever receives the
+report, so the vote would seem to recover when a failed check replaces that reason.
 """
 
 from __future__ import annotations
 
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.votes.health import DOWN, UP
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.scheduling.probe import NEVER
 from dnslb.sources.prober.scheduling.throttle import CheckThrottle
 
@@ -33,18 +36,23 @@ class FailureBatcher:
         """Whether the last report left out a down vote, so that another must follow."""
         return self._held_since != NEVER
 
-    def votes_to_report(self, monitors: MonitorList, votes: bytes, now: float) -> bytes:
-        """Return the current ``votes``, without the changes from up to down that should wait."""
-        reported_votes = votes
+    def votes_to_report(self, report: Report) -> bytes:
+        """Return the report's votes, without the changes from up to down that should wait."""
+        now = report.arrived_mono
+        votes = report.votes
         hold_s = HOLD_S_MAX if self._throttle.has_suspects else HOLD_S_MIN
         if (
             self._throttle.is_active
-            and monitors is self._monitors
+            and report.monitors is self._monitors
             and now < self._held_since + hold_s
         ):
-            changes = zip(self._reported_votes, votes, strict=True)
-            reported_votes = bytes(UP if old == UP and new == DOWN else new for old, new in changes)
-        self._held_since = NEVER if reported_votes == votes else min(self._held_since, now)
-        self._monitors = monitors
-        self._reported_votes = reported_votes
-        return reported_votes
+            presumed_indexes = report.presumed_indexes()
+            changes = enumerate(zip(self._reported_votes, votes, strict=True))
+            votes = bytes(
+                UP if old == UP and new == DOWN and index not in presumed_indexes else new
+                for index, (old, new) in changes
+            )
+        self._held_since = NEVER if votes == report.votes else min(self._held_since, now)
+        self._monitors = report.monitors
+        self._reported_votes = votes
+        return votes
