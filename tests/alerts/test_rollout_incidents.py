@@ -120,6 +120,17 @@ def test_failure_keeps_its_deadline_unless_the_leader_sees_the_page(vote: str):
     assert rollout.messages(45) == ["firing failover-blocked"]
 
 
+def test_page_for_unknown_health_explains_the_check_that_is_unknown():
+    rollout = after_port_failure()
+    rollout.vote_all({A: "up"})
+    rollout.wait(5)
+    rollout.vote_all({page_url(A): "down"})
+    assert rollout.messages(90) == ["firing failover-blocked"]
+    (alert,) = (a for a in rollout.status.attention if a.kind == Kind.FAILOVER_BLOCKED)
+    _, page_check = rollout.status.loadbalancers[EXTRA].endpoints
+    assert alert.sentence.endswith(f"would go unnoticed: {page_check.reason}")
+
+
 def test_leader_alone_cannot_end_the_failure_of_a_page_that_a_majority_saw():
     rollout = Rollout(extra_balancer(A), earlier_vote="down")
     rollout.wait(5)

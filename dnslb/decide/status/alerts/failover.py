@@ -230,7 +230,9 @@ class FailoverAlertBuilder:
         if (view := balancer.view) is None or view.is_unserved:
             return None if view is None else view.sentence
         if failover.stage == "unknown":
-            endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
+            # A passing check counts as unknown too, if another check of its address is unknown.
+            not_passing = (e for e in view.endpoints if e.verdict.state != "up")
+            endpoints = (e for e in not_passing if e.counts_as == "unknown")
             reasons = (e.reason for e in endpoints if e.endpoint.address in failover.addresses)
             return next(reasons, view.sentence)
         if alternatives := failover.unknown_alternatives:
