@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 
 import pytest
 
 from tests.repository import ROOT
-from tests.scorecard.test_scorecard import run_python
 
 pytestmark = pytest.mark.slow
 
@@ -18,7 +19,8 @@ WRONG_ANSWER = r"a wrong answer for ([\d.]+) s"
 
 
 def run_recorded_case(name):
-    result = run_python("-m", "tests.scorecard", name)
+    command = [sys.executable, "-m", "tests.scorecard", name]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
     assert "not in the record" not in result.stdout
     return result.stdout
