@@ -19,13 +19,19 @@ REFUSED_PAGERS = frozenset(
     (
         *("betterstack", "firehydrant", "flowtriq", "goalert", "ilert", "incidentio", "jira"),
         *("opsgenie", "opsimate", "pagertree", "signl4", "spike", "splunk", "squadcast"),
-        "xmatters",
+        *("teampager", "xmatters"),
     )
 )
 """The plugins that open incidents, which dnslb does not know how to resolve.
 
 Review the new plugins for this list before allowing a newer Apprise in pyproject.toml.
 """
+_DEFAULT_SETTINGS: dict[str, object] = {
+    "cto": RESPONSE_S_MAX,
+    "rto": RESPONSE_S_MAX,
+    # dnslb shortens long messages itself. A plugin may prefer a file, which a server can refuse.
+    "overflow": apprise.OverflowMode.UPSTREAM,
+}
 _DISCORD_SUPPRESS_EMBEDS = 4
 _PAGERDUTY_KEY_LENGTH = 32
 _MAIL_PASSWORD_WITH_DELIMITER = re.compile(
@@ -62,7 +68,7 @@ def load_plugin(url: str, **defaults: object) -> Any:
             "# as %23)"
         )
     try:
-        plugin = _instantiate(url, {"cto": RESPONSE_S_MAX, "rto": RESPONSE_S_MAX, **defaults})
+        plugin = _instantiate(url, _DEFAULT_SETTINGS | defaults)
     except RefusedUrl:
         raise
     except Exception as error:  # noqa: BLE001 - each plugin has its own parser

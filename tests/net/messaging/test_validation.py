@@ -67,7 +67,8 @@ def test_every_plugin_that_mentions_incidents_is_handled_or_refused():
         if re.search(r"(?i)\b(incidents?|on-?call)\b", path.read_text())
     }
     assert pagers - REFUSED_PAGERS == {"pagerduty"}
-    assert [name for name in REFUSED_PAGERS if not (directory / f"{name}.py").exists()] == []
+    absent = [name for name in REFUSED_PAGERS if not (directory / f"{name}.py").exists()]
+    assert absent == (["teampager"] if apprise.__version__.startswith("2.4.") else [])
 
 
 def test_service_is_named_without_any_part_of_the_secret():
