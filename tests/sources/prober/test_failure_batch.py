@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
+from dnslb.sources.prober.result import REFUSED
 from dnslb.sources.prober.scheduling.failure_batch import HOLD_S_MAX, HOLD_S_MIN, FailureBatcher
 from dnslb.sources.prober.scheduling.probe import Probe
 from dnslb.sources.prober.scheduling.throttle import CheckThrottle
@@ -24,13 +25,20 @@ def report(votes: bytes, now: float) -> Report:
 
 
 def make_batcher(
-    first_votes: bytes = ALL_UP, *, is_short_of_cpu: bool = True, has_suspects: bool = False
+    first_votes: bytes = ALL_UP,
+    *,
+    is_short_of_cpu: bool = True,
+    has_suspects: bool = False,
+    is_suspect_down: bool = False,
 ) -> FailureBatcher:
     throttle = CheckThrottle()
     for _ in range(10 * is_short_of_cpu):
         throttle.record_cpu_wait(0.25, 0.0)
     if has_suspects:
-        throttle.enqueue(Probe(tcp_monitor(2), 0.0, 0.0), 0.0, is_suspect=True)
+        suspect = Probe(tcp_monitor(2), 0.0, 0.0)
+        if is_suspect_down:
+            suspect.vote.adopt_failure(REFUSED, 0.0)
+        throttle.enqueue(suspect, 0.0, is_suspect=True)
     batcher = FailureBatcher(throttle)
     assert batcher.votes_to_report(report(first_votes, 0.0)) == first_votes
     return batcher
@@ -50,6 +58,12 @@ def test_later_failures_do_not_extend_the_hold(has_suspects: bool, hold_s: float
     assert batcher.is_holding
     assert batcher.votes_to_report(report(TWO_DOWN, 1.0 + hold_s)) == TWO_DOWN
     assert not batcher.is_holding
+
+
+def test_check_that_is_already_down_does_not_extend_the_hold() -> None:
+    batcher = make_batcher(has_suspects=True, is_suspect_down=True)
+    assert batcher.votes_to_report(report(ONE_DOWN, 1.0)) == ALL_UP
+    assert batcher.votes_to_report(report(ONE_DOWN, 1.0 + HOLD_S_MIN)) == ONE_DOWN
 
 
 def test_only_changes_from_up_to_down_are_held() -> None:

@@ -264,6 +264,23 @@ def test_ipv6_follows_ipv4_after_a_hang_before_aaaa_would_be_deleted(page_s: flo
             assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S, hang_s
 
 
+@pytest.mark.parametrize("hang_s", [40, 47, 68, 89])
+def test_ipv6_follows_ipv4_after_a_hang_while_cpu_is_short(hang_s: int) -> None:
+    sim = HostingSim("/app", name_count=14, interval_s=20.0, ipv6_addresses=(A6, "2001:db8::2"))
+    sim.run(60).schedule.throttle.queued_s_max = 22
+    ipv4_pages = sim.pages + sim.options
+    ipv6_pages = [replace(page, host=A6) for page in ipv4_pages]
+    sim.faults = dict.fromkeys(ipv4_pages + ipv6_pages, None)
+    sim.run(hang_s)
+    sim.faults = dict.fromkeys(sim.faults, (PASS_RESULT, 0.3))
+    for _ in range(2000):
+        sim.run(0.25).schedule.record_cpu_wait(0.2, sim.now)
+    assert sim.reported(sim.faults) == {UP}
+    for pages in zip(ipv4_pages, ipv6_pages, strict=True):
+        ipv4_at, ipv6_at = (sim.schedule.probes[page].vote.changed_at for page in pages)
+        assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S
+
+
 def test_ipv6_checks_skip_the_queue_only_once_ipv4_is_up() -> None:
     sim = HostingSim(name_count=40, interval_s=40.0, ipv6_addresses=(A6,)).run(60)
     pages = sim.pages_by_due_time()[-QUEUE_SLOTS:]

@@ -20,19 +20,25 @@ from dnslb.sources.prober.scheduling.throttle import (
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
 
 HOSTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+DUAL_STACK_SERVER = ("192.0.2.1", "2001:db8::1")
 
 
 class StarvedSchedule(ScheduleSim):
     """Three servers with ``counts`` monitors. All have passed, and all are queued."""
 
-    def __init__(self, protocol: str = "http", counts: Sequence[int] = (40, 40, 40)) -> None:
+    def __init__(
+        self,
+        protocol: str = "http",
+        counts: Sequence[int] = (40, 40, 40),
+        hosts: Sequence[str] = HOSTS,
+    ) -> None:
         self.monitors = [
             Monitor(protocol, host, 80, f"/{number}")  # type: ignore[arg-type]
             for number in range(max(counts))
-            for host, count in zip(HOSTS, counts, strict=True)
+            for host, count in zip(hosts, counts, strict=True)
             if number < count
         ]
-        self.results_by_host: dict[str, TimedResult] = dict.fromkeys(HOSTS, (PASS_RESULT, 0.01))
+        self.results_by_host: dict[str, TimedResult] = dict.fromkeys(hosts, (PASS_RESULT, 0.01))
         super().__init__(
             monitor_list(*self.monitors), lambda monitor, _: self.results_by_host[monitor.host]
         )
@@ -120,6 +126,32 @@ def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion
     assert len({m for m in sim.started_since(4.5) if m.host != HOSTS[1]}) >= 12
 
 
+def with_returning_dual_stack_server() -> StarvedSchedule:
+    sim = StarvedSchedule(hosts=(*DUAL_STACK_SERVER, HOSTS[2]))
+    sim.results_by_host |= dict.fromkeys(DUAL_STACK_SERVER, (failed("HTTP 500"), 0.01))
+    sim.starve(30)
+    assert sim.votes([*sim.monitors[0::3], *sim.monitors[1::3]]) == {DOWN}
+    sim.results_by_host |= dict.fromkeys(DUAL_STACK_SERVER, (PASS_RESULT, 0.01))
+    return sim
+
+
+def test_returning_server_is_up_over_ipv6_no_later_than_over_ipv4() -> None:
+    sim = with_returning_dual_stack_server()
+    sim.starve(60)
+    assert sim.votes(sim.monitors) == {UP}
+    for monitors in zip(sim.monitors[0::3], sim.monitors[1::3], strict=True):
+        ipv4_at, ipv6_at = (sim.schedule.probes[monitor].vote.changed_at for monitor in monitors)
+        assert ipv6_at <= ipv4_at
+
+
+def test_returning_server_does_not_hold_up_the_failure_of_another() -> None:
+    sim = with_returning_dual_stack_server()
+    sim.starve(1)
+    sim.results_by_host[HOSTS[2]] = failed("HTTP 500"), 0.01
+    sim.starve(1 + 12 * URGENT_BATCH_GAP_S_MAX)
+    assert sim.votes(sim.monitors[2::3]) == {DOWN}
+
+
 def test_requested_check_goes_ahead_of_the_suspects() -> None:
     """An anchor is rechecked this way, and must not wait behind the failures that it explains."""
     sim = StarvedSchedule()
@@ -128,7 +160,7 @@ def test_requested_check_goes_ahead_of_the_suspects() -> None:
     for _ in range(3):
         sim.schedule.recheck_if_up(anchor, sim.now)
         assert anchor in sim.starve(URGENT_BATCH_GAP_S_MAX)
-    assert sim.schedule.throttle.has_suspects
+    assert sim.schedule.throttle.expects_down_votes
 
 
 def test_suspects_stay_ahead_while_tls_handshakes_are_backed_up() -> None:

@@ -23,7 +23,7 @@ HOLD_S_MAX = 10.0
 
 
 class FailureBatcher:
-    """Holds back new down votes while the throttle has more suspects to check."""
+    """Holds back new down votes while the throttle expects more of them."""
 
     def __init__(self, throttle: CheckThrottle) -> None:
         self._throttle = throttle
@@ -40,7 +40,7 @@ class FailureBatcher:
         """Return the report's votes, without the changes from up to down that should wait."""
         now = report.arrived_mono
         votes = report.votes
-        hold_s = HOLD_S_MAX if self._throttle.has_suspects else HOLD_S_MIN
+        hold_s = HOLD_S_MAX if self._throttle.expects_down_votes else HOLD_S_MIN
         if (
             self._throttle.is_active
             and report.monitors is self._monitors

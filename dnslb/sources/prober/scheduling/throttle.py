@@ -21,11 +21,12 @@ A process that is busy but gets all the CPU that it asks for is never throttled.
 
 The checks of a throttled process use at most half of the CPU that it gets, or 80% once a check has
 waited for half of `report-max-age`. The suspects are requested rechecks, followed by failing
-monitors and the others on their address and port.
+monitors, the others on their address and port, and recovering IPv6 monitors.
 """
 
 from __future__ import annotations
 
+from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.scheduling.fair_queue import FairQueue
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
@@ -117,8 +118,9 @@ class CheckThrottle:
         self._expedited.discard(probe)
 
     @property
-    def has_suspects(self) -> bool:
-        return bool(self._suspects.probes)
+    def expects_down_votes(self) -> bool:
+        """Whether a queued suspect is not down yet."""
+        return any(probe.vote.value != DOWN for probe in self._suspects.probes)
 
     @property
     def _overdue_at(self) -> float:
