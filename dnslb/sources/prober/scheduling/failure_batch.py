@@ -6,7 +6,7 @@ evaluate and plan again, and would outdate the withdrawals that are waiting to b
 A vote that is held back stays up and has a failure reason, as after a first failed check. The other
 agents therefore recheck the monitor meanwhile, and this agent its anchors.
 
-A presumed failure is never held. Its reason alone makes it a down vote for whoever receives the
+A presumed failure is never held. Its reason alone makes it a down vote for the receiver of the
 report, so the vote would seem to recover when a failed check replaces that reason.
 """
 
