@@ -281,6 +281,30 @@ def test_ipv6_follows_ipv4_after_a_hang_while_cpu_is_short(hang_s: int) -> None:
         assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S
 
 
+@pytest.mark.parametrize("page_s", [0.05, 1.0])
+def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float) -> None:
+    for hang_s in range(50, 70, 2):
+        sim = HostingSim(name_count=125, interval_s=160.0).run(60)
+        sim.faults = dict.fromkeys(sim.pages, None)
+        assert presumed(sim.run(hang_s))
+        sim.faults = dict.fromkeys(sim.pages, (PASS_RESULT, page_s))
+        for _ in range(40):
+            if not presumed(sim.run(0.5)):
+                break
+        for _ in range(15):
+            assert sim.run(1).reported(sim.pages) == {UP}, hang_s
+
+
+def test_page_that_still_hangs_after_its_server_has_recovered_is_withdrawn_again() -> None:
+    sim = HostingSim(name_count=125, interval_s=160.0).run(60)
+    sim.faults = dict.fromkeys(sim.pages, None)
+    probes = sim.run(52).schedule.probes
+    hung_page = next(page for page in sim.pages if probes[page].vote.state == "up-failing")
+    sim.faults = {hung_page: None}
+    assert sim.run(30).reported([hung_page]) == {DOWN}
+    assert sim.reported(set(sim.pages) - {hung_page}) == {UP}
+
+
 def test_ipv6_checks_skip_the_queue_only_once_ipv4_is_up() -> None:
     sim = HostingSim(name_count=40, interval_s=40.0, ipv6_addresses=(A6,)).run(60)
     pages = sim.pages_by_due_time()[-QUEUE_SLOTS:]

@@ -61,13 +61,19 @@ class CheckGroup:
     def mark(self, page: Probe) -> None:
         """Note that a page has gone from up to down together with its server."""
         self._sample.clear()
+        self._add_mark(page)
+
+    def _add_mark(self, page: Probe) -> None:
         if page.is_infrequent and page.monitor.rise <= Monitor.rise:
             self._marked_pages.add(page)
 
-    def record_new_failure(self, page: Probe, now: float) -> list[Probe]:
+    def record_new_failure(self, page: Probe, now: float, *, was_presumed: bool) -> list[Probe]:
         """Count a page that went down on an open port, and return the pages now presumed down."""
         if page.check.started_at < self._worked_at:
-            return []  # The request was left over from an outage that has ended.
+            # The request was left over from an outage that has ended.
+            if was_presumed:
+                self._add_mark(page)  # It still returns with the other presumed pages.
+            return []
         for failed_page in self.outage.record_failure(page, now):
             self.mark(failed_page)
         return self.outage.presume_failures(now)
@@ -128,7 +134,7 @@ class CheckGroup:
             _vote_up(page, now)
         presumed_pages = [page for page in self._pages if page.vote.is_presumed_down]
         for page in presumed_pages:
-            page.vote.is_presumed_down = False
+            page.vote.end_presumption()
         self._marked_pages.clear()
         self._sample.clear()
         # The pages that noticed the outage first may have no mark, and must not stay behind.
