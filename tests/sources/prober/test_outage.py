@@ -281,10 +281,11 @@ def test_ipv6_follows_ipv4_after_a_hang_while_cpu_is_short(hang_s: int) -> None:
         assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S
 
 
+@pytest.mark.parametrize("fall", [1, 2])
 @pytest.mark.parametrize("page_s", [0.05, 1.0])
-def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float) -> None:
+def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float, fall: int) -> None:
     for hang_s in range(50, 70, 2):
-        sim = HostingSim(name_count=125, interval_s=160.0).run(60)
+        sim = HostingSim(name_count=125, interval_s=160.0, fall=fall).run(60)
         sim.faults = dict.fromkeys(sim.pages, None)
         assert presumed(sim.run(hang_s))
         sim.faults = dict.fromkeys(sim.pages, (PASS_RESULT, page_s))
@@ -295,11 +296,15 @@ def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float) -> None
             assert sim.run(1).reported(sim.pages) == {UP}, hang_s
 
 
-def test_page_that_still_hangs_after_its_server_has_recovered_is_withdrawn_again() -> None:
-    sim = HostingSim(name_count=125, interval_s=160.0).run(60)
+@pytest.mark.parametrize(("fall", "vote_state"), [(1, "up"), (2, "up-failing")])
+def test_page_that_still_hangs_after_its_server_has_recovered_is_withdrawn_again(
+    fall: int, vote_state: str
+) -> None:
+    sim = HostingSim(name_count=125, interval_s=160.0, fall=fall).run(60)
     sim.faults = dict.fromkeys(sim.pages, None)
     probes = sim.run(52).schedule.probes
-    hung_page = next(page for page in sim.pages if probes[page].vote.state == "up-failing")
+    running_pages = (page for page in sim.pages if probes[page].state == "running")
+    hung_page = next(page for page in running_pages if probes[page].vote.state == vote_state)
     sim.faults = {hung_page: None}
     assert sim.run(30).reported([hung_page]) == {DOWN}
     assert sim.reported(set(sim.pages) - {hung_page}) == {UP}

@@ -134,7 +134,7 @@ class CheckGroup:
             _vote_up(page, now)
         presumed_pages = [page for page in self._pages if page.vote.is_presumed_down]
         for page in presumed_pages:
-            page.vote.end_presumption()
+            page.vote.end_presumption(now)
         self._marked_pages.clear()
         self._sample.clear()
         # The pages that noticed the outage first may have no mark, and must not stay behind.
