@@ -34,13 +34,15 @@ class FakeProber:
         self.stagger_calls: list[tuple[int, int]] = []
         self.is_running = False
         self.rechecked_hosts: list[str] = []
+        self.suspected_hosts: list[str] = []
         self.expiring_client_certificates: dict[str, float] = {}
         self.deliver: DeliverReport | None = None
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         self.rechecked_hosts += [monitor.host for monitor in monitors]
 
-    def recheck_if_up(self, monitors: Iterable[Monitor]) -> None: ...
+    def recheck_if_up(self, monitors: Iterable[Monitor]) -> None:
+        self.suspected_hosts += [monitor.host for monitor in monitors]
 
     def set_report_max_age(self, age_s_max: float) -> None: ...
 
@@ -136,6 +138,32 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
             )
         sources.stop()
     assert prober.rechecked_hosts == ["192.0.2.2"]
+
+
+async def test_failure_of_the_last_undrained_ipv6_address_has_all_agents_check_ipv4(
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prober, receiver = FakeProber(), mock.Mock(run=mock.AsyncMock())
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_receiver", lambda *_: receiver)
+    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
+    hosts = "192.0.2.1", "2001:db8::1", "2001:db8::2"
+    endpoints = tuple(Endpoint(Monitor("http", host, 80, interval_s=40), host) for host in hosts)
+    lb = LoadBalancer("www.example.org", endpoints)
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(lb,))
+    operator = make_operator_state(make_drain(lb.name, "2001:db8::2"))
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock(in_open_incidents=lambda _: {})
+    sources = HealthSourceManager(
+        config, Clock(), settings, *mocks, Counters(), get_operator_state=lambda: operator
+    )
+    async with trio.open_nursery() as nursery:
+        await nursery.start(sources.run)
+        await trio.testing.wait_all_tasks_blocked()
+        for reasons in ({}, {1: Reason("timeout")}):
+            await prober.deliver(Report("m2", settings.monitors, bytes([UP] * 3), 0, 0, reasons))
+        sources.stop()
+    assert prober.suspected_hosts == ["192.0.2.1"]
+    receiver.recheck_if_up.assert_called_with([endpoints[0].monitor], "")
 
 
 async def test_built_in_prober_runs_only_while_instance_is_an_agent(

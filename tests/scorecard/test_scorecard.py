@@ -26,6 +26,7 @@ PAST_BUGS = [
     "two/ipv4/60/stall-63/php/ttl-10",
     "two/ipv4/12/restarts-then-loop/fast/ttl-10",
     "two/ipv4/12/renewals/fast",
+    "standby/dual/21/one-page",
 ]
 CASES_PER_TEST = 10
 
