@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.state.decision_settings import GuardSettings, Settings
@@ -29,6 +30,17 @@ def settings_of(
     endpoints = endpoints_of(*priorities)
     lbs = (make_balancer(f"n{i}.example.org", *endpoints, **policy) for i in range(names))
     return settings(*lbs, guard=GuardSettings(total))
+
+
+def with_interval(config: Settings, interval_s: float) -> Settings:
+    """Return the same names, with this interval for all checks."""
+    lbs = []
+    for lb in config.loadbalancers:
+        endpoints = (
+            replace(e, monitor=replace(e.monitor, interval_s=interval_s)) for e in lb.endpoints
+        )
+        lbs.append(replace(lb, endpoints=tuple(endpoints)))
+    return settings(*lbs, guard=config.guard)
 
 
 def healthy_sim(config: Settings) -> ControllerSim:

@@ -35,6 +35,17 @@ def only_awaits_rollout(name: WatchedName) -> bool:
     return True
 
 
+def failures_awaiting_rollout(name: WatchedName) -> list[str]:
+    """Return the published addresses with a down vote for a check that too few members have."""
+    if not name.disputed_addrs:
+        return []
+    tally = name.balancer.health.counted_votes(name.scan.tally)
+    index_of = tally.details.monitors.index_of
+    checks = ((e.address, index_of[e.monitor]) for e in name.lb.endpoints)
+    failing_addrs = {a for a, index in checks if tally.downs[index] and tally.awaits_rollout(index)}
+    return [a for a in name.disputed_addrs if a in failing_addrs and a in name.published]
+
+
 def _may_have_failed(
     name: WatchedName, address: str, indexes: Sequence[int], tally: VoteTally
 ) -> bool:

@@ -21,6 +21,7 @@ from tests.decide.dual_stack import (
     critical_kinds,
     published,
     settings_of,
+    with_interval,
 )
 
 LEADER = "a1"
@@ -87,6 +88,28 @@ def test_published_address_without_an_up_vote_pages_and_stays(
     sim.vote(LEADER, votes)
     assert "the configurations of a2 and a3 do not have" in assert_pages_after_a_minute(sim)
     assert published(sim) == addresses
+
+
+@pytest.mark.parametrize("failed_address", PRIMARY)
+def test_down_vote_does_not_wait_for_three_checks(failed_address: str):
+    sim = during_rollout(with_interval(settings_of(PRIMARY), 100))
+    sim.wait(30)
+    sim.vote(LEADER, {failed_address: "down"})
+    assert_pages_after_a_minute(sim)
+    sim.new_hosts = ()
+    sim.vote_all("unknown")
+    assert critical_kinds(sim) == {"failover-blocked"}
+    sim.vote_all("up")
+    assert critical_kinds(sim) == set()
+
+
+def test_down_vote_waits_for_three_checks_of_peers_that_have_the_check():
+    sim = during_rollout(with_interval(settings_of(PRIMARY), 100))
+    sim.new_hosts = ()
+    sim.vote_all("unknown")
+    sim.vote(LEADER, "down")
+    sim.wait(240)
+    assert_pages_after_a_minute(sim)
 
 
 def test_timer_starts_when_the_peers_have_the_check_but_no_result():

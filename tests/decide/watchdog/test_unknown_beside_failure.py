@@ -14,6 +14,7 @@ from tests.decide.dual_stack import (
     critical_kinds,
     healthy_sim,
     settings_of,
+    with_interval,
 )
 
 IPV4_ONLY = (PRIMARY_V4, OTHER_V4)
@@ -81,3 +82,39 @@ def test_failure_that_regains_its_majority_does_not_retract_the_page():
     assert_pages_after(sim, 60)
     sim.vote_all(VOTES)
     assert critical_kinds(sim) == {"failover-blocked"}
+
+
+def rarely_checked_sim(**policy: object) -> ControllerSim:
+    return healthy_sim(with_interval(settings_of(IPV4_ONLY, **policy), 100))
+
+
+def test_unknown_health_without_a_failure_waits_for_three_checks():
+    sim = rarely_checked_sim()
+    sim.vote_all("unknown")
+    assert_pages_after(sim, 300)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("unknown_s", "down_after_s", "limit_s"), [(0, 0, 60), (0, 70, 100), (100, 0, 30)]
+)
+def test_failure_does_not_wait_for_three_checks(
+    unknown_s: int, down_after_s: int, limit_s: int, restarts: bool
+):
+    sim = rarely_checked_sim(down_after_s=down_after_s)
+    sim.vote_all("unknown")
+    sim.wait(unknown_s)
+    sim.vote_all(VOTES)
+    sim.wait(limit_s - 20)
+    if restarts:
+        sim = restarted(sim)
+    assert_pages_after(sim, 20)
+    sim.vote_all("unknown")
+    assert critical_kinds(sim) == {"failover-blocked"}
+
+
+def test_withdrawn_failure_does_not_shorten_the_wait_for_three_checks():
+    sim = rarely_checked_sim()
+    sim.vote_all({PRIMARY_V4: "down"})
+    sim.vote_all(VOTES)
+    assert_pages_after(sim, 300)
