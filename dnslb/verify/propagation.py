@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 from operator import attrgetter
@@ -357,14 +357,21 @@ class ServerWatch:
                 self._serial_comparison = SerialComparison(serial, *newest_serial)
 
     def _is_overdue(self, now_mono: float, timeout_s: float) -> bool:
-        return now_mono - self._oldest_missing().applied_mono >= timeout_s
+        return any(now_mono - rrset.applied_mono >= timeout_s for rrset in self._missing_versions())
 
-    def _oldest_missing(self) -> ExpectedRRset:
-        """Return the record version that has been missing the longest, even if it has been
-        superseded.
+    def _missing_versions(self) -> Iterator[ExpectedRRset]:
+        """Yield the record versions that the server may lack, even if they have been superseded."""
+        yield from self.missing.values()
+        for versions in self._replaced_versions.values():
+            yield from versions
+
+    def _counts_as_lag(self, rrset: ExpectedRRset) -> bool:
+        """Return False for a record from before the lease that a responding server may well have.
+
+        Such a record can be hours old, so it would make any brief lag overdue.
         """
-        first_versions = (versions[0] for versions in self._replaced_versions.values() if versions)
-        return min((*self.missing.values(), *first_versions), key=attrgetter("applied_mono"))
+        is_queried = rrset.key in self._mismatches or rrset.key in self._last_records
+        return rrset.plan_id is not None or is_queried or self._last_mismatch.is_unanswered
 
     def pause_s(self, now_mono: float, timeout_s: float, jitter: float) -> float:
         """Return how long to wait before querying this server again for the records that it still
@@ -411,7 +418,8 @@ class ServerWatch:
         """
         if not self.missing or not self._mismatches or self.route_failure is not None:
             return None
-        oldest_rrset = self._oldest_missing()
+        lagging_versions = filter(self._counts_as_lag, self._missing_versions())
+        oldest_rrset = min(lagging_versions, key=attrgetter("applied_mono"))
         lag_s = now_mono - oldest_rrset.applied_mono
         if lag_s < REPORT_AFTER_S:
             return None

@@ -278,6 +278,26 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     assert set(harness.verified_keys) == {*keys, key("new")}
 
 
+@pytest.mark.parametrize("is_outdated", [False, True])
+async def test_records_that_predate_the_lease_are_overdue_only_once_queried(
+    start_verifier: StartVerifier, autojump_clock: MockClock, is_outdated: bool
+) -> None:
+    """The primary responds while the secondary's existing records are being queried."""
+    primary = NS1._replace(owns_key=True)
+    harness = start_verifier(primary, NS2)
+    harness.servers.delay_by_server_s = {primary: 0.03, NS2: 0.02}
+    harness.servers.set_records(NEW_IPS, key("existing"), key("new"))
+    harness.servers.set_records(OLD, key("new"), servers=(NS2,))
+    if is_outdated:
+        harness.servers.set_records(OLD, key("existing"), servers=(NS2,))
+    existing_by_key = harness.make_expectations(key("existing"), plan_id=None)
+    await trio.sleep(100)
+    harness.watch.expect_nowait(ZONE, harness.make_expectations(key("new")) | existing_by_key)
+    await trio.sleep(5)
+    overdue_flags = {lag.overdue for report in harness.reports for lag in report.lagging}
+    assert overdue_flags == {is_outdated}
+
+
 async def test_records_that_predate_the_lease_are_not_queried_at_primary(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
