@@ -53,4 +53,7 @@ REGRESSION_FLEETS = {
     "the addresses of a server share the timeout of clear": Fleet(
         1, (_DEPLOY,), lag_s=35, is_dual_stack=True, is_named=False
     ),
+    "a deploy continues if it breaks a site just after a check": Fleet(
+        1, (Step("deploy", target="s1", how="breaks"),)
+    ),
 }

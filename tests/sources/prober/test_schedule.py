@@ -1047,6 +1047,33 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
     assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]
 
 
+@pytest.mark.parametrize("interval_s", [1, 100])
+@pytest.mark.parametrize(("is_broken", "expected_vote"), [(True, DOWN), (False, UP)])
+def test_pass_before_a_clear_does_not_replace_its_rate_limited_check(
+    interval_s: int, is_broken: bool, expected_vote: int
+):
+    passed_at = -1.0
+    cleared_at = math.inf
+
+    def respond(_, now):
+        nonlocal passed_at
+        if now < passed_at + 0.9 or (is_broken and now >= cleared_at):
+            return CheckResult(False, Reason("status", status=503)), 0.001
+        passed_at = now
+        return PASS_RESULT, 0.001
+
+    monitor = Monitor("http", "192.0.2.1", 80, interval_s=interval_s)
+    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, accepts_connections=True)
+    sim.run_until(10)
+    sim.run_until(passed_at + interval_s + 0.1)
+    cleared_at = sim.now
+    while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
+        assert sim.now < cleared_at + 1.5
+        sim.run_until(sim.now + 0.02)
+    assert sim.schedule.probes[monitor].vote.value == expected_vote
+    assert is_broken or passed_at > cleared_at
+
+
 def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> float:
     return next(
         time_s for time_s, votes, _ in sim.reports if time_s >= since_s and votes[index] == vote
