@@ -52,3 +52,22 @@ def test_wait_is_on_schedule_while_the_server_responds_for_up_to_an_interval(
         sim.wait(5, keep_fresh=False)
     sim.wait(1, keep_fresh=False)
     assert not sim.status.loadbalancers[NAMES[-1]].awaits_page_checks
+
+
+def test_failed_address_does_not_page_while_the_other_pages_are_on_schedule() -> None:
+    name, addresses = NAMES[0], ("192.0.2.1", "192.0.2.2")
+    checks = checks_before_detection(
+        [template_endpoint(name, address, interval_s=2560.0) for address in addresses]
+    )
+    sim = ControllerSim(settings(LoadBalancer(name, checks.checks, Policy(), visits=checks)))
+    sim.publish(name, *addresses)
+    monitors = sim.start().status.monitors
+    votes = bytes(
+        DOWN if m.host == addresses[0] else UP if m.protocol == "tcp" else UNKNOWN
+        for m in monitors.monitors
+    )
+    for _ in range(20):
+        for agent in sim.settings.agents:
+            sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
+        sim.wait(5, keep_fresh=False)
+    assert "failover-blocked" not in sim.alert_kinds()
