@@ -231,6 +231,17 @@ def test_loss_of_ipv6_costs_two_checks_of_each_ipv4_page() -> None:
     assert sim.run(30).request_count(ipv4_pages) == 2 * len(ipv4_pages)
 
 
+def test_ipv4_check_that_starts_slightly_early_is_not_repeated() -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.fail(ipv6_pages)
+    sim.faults |= dict.fromkeys(ipv4_pages, (PASS_RESULT, 0.0001))
+    sim.recheck(ipv6_pages)
+    sim.run(5)
+    due_at = sim.schedule.probes[ipv4_pages[0]].due_at
+    sim.run(due_at - 0.0015 - sim.now).recheck(ipv4_pages)
+    assert sim.run(1).request_count(ipv4_pages[:1]) == 1
+
+
 def test_site_that_keeps_an_ipv6_address_gets_no_extra_ipv4_checks() -> None:
     sim, ipv4_pages, ipv6_pages = dual_stack_site()
     sim.fail(ipv6_pages[:1])
