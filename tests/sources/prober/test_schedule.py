@@ -1074,6 +1074,29 @@ def test_pass_before_a_clear_does_not_replace_its_rate_limited_check(
     assert is_broken or passed_at > cleared_at
 
 
+@pytest.mark.parametrize(("is_broken", "expected_votes"), [(True, [UP, DOWN]), (False, [UP])])
+def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
+    is_broken: bool, expected_votes: list[int]
+):
+    passed_at = -1.0
+
+    def respond(_, now):
+        nonlocal passed_at
+        if now < passed_at + 0.9 or (is_broken and now > 10.05):
+            return CheckResult(False, Reason("status", status=503)), 0.001
+        passed_at = now
+        return PASS_RESULT, 0.001
+
+    monitor = Monitor("http", "192.0.2.1", 80, interval_s=100)
+    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, accepts_connections=True)
+    for requested_at in (10.0, 10.1, 10.5):
+        sim.run_until(requested_at)
+        sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.run_until(12)
+    votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
+    assert [vote for vote, _ in itertools.groupby(votes)] == expected_votes
+
+
 def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> float:
     return next(
         time_s for time_s, votes, _ in sim.reports if time_s >= since_s and votes[index] == vote
