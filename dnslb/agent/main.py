@@ -118,7 +118,7 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
         sync_interval_s=options.sync_interval_s,
         keep_alive_s=options.keep_alive_s,
         recheck_if_up=prober.recheck_if_up,
-        force_recheck=prober.recheck,
+        force_recheck=prober.force_recheck,
     )
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:

@@ -88,7 +88,7 @@ class AgentPipeline:
             prober,
             self.clock,
             recheck_if_up=prober.recheck_if_up,
-            force_recheck=prober.recheck,
+            force_recheck=prober.force_recheck,
             **options,
         )
 

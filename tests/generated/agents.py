@@ -74,7 +74,7 @@ class StandaloneAgentRunner:
             clock,
             sync_interval_s=AGENT_SYNC_INTERVAL_S,
             recheck_if_up=agent_prober.recheck_if_up,
-            force_recheck=agent_prober.recheck,
+            force_recheck=agent_prober.force_recheck,
         )
         with scope:
             await agent.run()

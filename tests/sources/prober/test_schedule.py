@@ -1074,27 +1074,59 @@ def test_pass_before_a_clear_does_not_replace_its_rate_limited_check(
     assert is_broken or passed_at > cleared_at
 
 
-@pytest.mark.parametrize(("is_broken", "expected_votes"), [(True, [UP, DOWN]), (False, [UP])])
-def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
-    is_broken: bool, expected_votes: list[int]
-):
-    passed_at = -1.0
+def rate_limited_rare_check(gap_s: float, breaks_at: float = math.inf):
+    """Return a monitor and its simulation; the server returns 503 for ``gap_s`` after each pass."""
+    passed_at = -math.inf
 
     def respond(_, now):
         nonlocal passed_at
-        if now < passed_at + 0.9 or (is_broken and now > 10.05):
+        if now < passed_at + gap_s or now >= breaks_at:
             return CheckResult(False, Reason("status", status=503)), 0.001
         passed_at = now
         return PASS_RESULT, 0.001
 
     monitor = Monitor("http", "192.0.2.1", 80, interval_s=100)
-    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, accepts_connections=True)
+    return monitor, ScheduleSim(MonitorList((monitor,), (0,)), respond, accepts_connections=True)
+
+
+def distinct_votes(sim: ScheduleSim) -> list[int]:
+    votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
+    return [vote for vote, _ in itertools.groupby(votes)]
+
+
+@pytest.mark.parametrize(("breaks_at", "expected_votes"), [(10.05, [UP, DOWN]), (math.inf, [UP])])
+def test_forced_recheck_is_repeated_if_it_looks_rate_limited(
+    breaks_at: float, expected_votes: list[int]
+):
+    monitor, sim = rate_limited_rare_check(0.9, breaks_at)
+    sim.run_until(10)
+    sim.schedule.recheck(monitor, sim.now)
+    for requested_at in (10.1, 10.2):
+        sim.run_until(requested_at)
+        sim.schedule.force_recheck(monitor, sim.now)
+    sim.run_until(12)
+    assert distinct_votes(sim) == expected_votes
+
+
+def test_pass_of_a_forced_recheck_also_serves_a_request_just_after_it():
+    monitor, sim = rate_limited_rare_check(2)
+    for requested_at in (10.0, 10.1):
+        sim.run_until(requested_at)
+        sim.schedule.force_recheck(monitor, sim.now)
+    sim.run_until(15)
+    assert distinct_votes(sim) == [UP]
+
+
+@pytest.mark.parametrize(("breaks_at", "expected_votes"), [(10.05, [UP, DOWN]), (math.inf, [UP])])
+def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
+    breaks_at: float, expected_votes: list[int]
+):
+    monitor, sim = rate_limited_rare_check(0.9, breaks_at)
     for requested_at in (10.0, 10.1, 10.5):
         sim.run_until(requested_at)
         sim.schedule.recheck_if_up(monitor, sim.now)
     sim.run_until(12)
-    votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
-    assert [vote for vote, _ in itertools.groupby(votes)] == expected_votes
+    assert distinct_votes(sim) == expected_votes
 
 
 def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> float:
