@@ -8,7 +8,7 @@ from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import DOWN, STALE_RESULT, UNKNOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, settings
 
 NAMES = [f"s{number}.example.org" for number in range(8)]
@@ -54,20 +54,46 @@ def test_wait_is_on_schedule_while_the_server_responds_for_up_to_an_interval(
     assert not sim.status.loadbalancers[NAMES[-1]].awaits_page_checks
 
 
-def test_failed_address_does_not_page_while_the_other_pages_are_on_schedule() -> None:
-    name, addresses = NAMES[0], ("192.0.2.1", "192.0.2.2")
+FAILED, OTHER = "192.0.2.1", "192.0.2.2"
+
+
+def started_with_two_addresses() -> ControllerSim:
+    name = NAMES[0]
     checks = checks_before_detection(
-        [template_endpoint(name, address, interval_s=2560.0) for address in addresses]
+        [template_endpoint(name, address, interval_s=2560.0) for address in (FAILED, OTHER)]
     )
     sim = ControllerSim(settings(LoadBalancer(name, checks.checks, Policy(), visits=checks)))
-    sim.publish(name, *addresses)
-    monitors = sim.start().status.monitors
+    sim.publish(name, FAILED, OTHER)
+    sim.start()
+    return sim
+
+
+def report_one_failure(sim: ControllerSim, duration_s: int, *, is_other_stale=False) -> None:
+    """Report `FAILED` as down, and no result for the pages of `OTHER`."""
+    monitors = sim.status.monitors
+    port_vote = UNKNOWN if is_other_stale else UP
     votes = bytes(
-        DOWN if m.host == addresses[0] else UP if m.protocol == "tcp" else UNKNOWN
+        DOWN if m.host == FAILED else port_vote if m.protocol == "tcp" else UNKNOWN
         for m in monitors.monitors
     )
-    for _ in range(20):
+    reasons = {i: STALE_RESULT for i, vote in enumerate(votes) if is_other_stale and vote != DOWN}
+    for _ in range(duration_s // 5):
         for agent in sim.settings.agents:
-            sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
+            report = Report(agent, monitors, votes, sim.now.mono, sim.now.wall, reasons=reasons)
+            sim.feed(ReportArrived(report))
         sim.wait(5, keep_fresh=False)
+
+
+def test_failed_address_does_not_page_while_the_other_pages_are_on_schedule() -> None:
+    sim = started_with_two_addresses()
+    report_one_failure(sim, 100)
     assert "failover-blocked" not in sim.alert_kinds()
+
+
+def test_page_stays_open_when_the_other_pages_get_back_on_schedule() -> None:
+    sim = started_with_two_addresses()
+    report_one_failure(sim, 10)
+    report_one_failure(sim, 80, is_other_stale=True)
+    for _ in range(60):
+        assert "failover-blocked" in sim.alert_kinds()
+        report_one_failure(sim, 5)
