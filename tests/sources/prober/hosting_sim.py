@@ -19,6 +19,7 @@ from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_
 A, B = "192.0.2.1", "192.0.2.2"
 HTTPS = AutoCheck("https", 443)
 BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
+UNAVAILABLE = CheckResult(False, Reason("status", status=503))
 
 
 class Application:
@@ -71,11 +72,17 @@ class HostingSim(ScheduleSim):
         self.other_pages = [m for m in monitors if m.host == B and m.path == "/"]
         self.faults: dict[Monitor, TimedResult] = {}
         self.application: Application | None = None
+        # These pages return 503 for 0.9 s after each pass; the value is the time of that pass.
+        self.rate_limited: dict[Monitor, float] = {}
         super().__init__(monitor_list(*monitors), self._respond, accepts_connections=True)
 
     def _respond(self, monitor: Monitor, now: float) -> TimedResult:
         if monitor in self.faults:
             return self.faults[monitor]
+        if monitor in self.rate_limited:
+            if now < self.rate_limited[monitor] + 0.9:
+                return UNAVAILABLE, 0.01
+            self.rate_limited[monitor] = now
         if self.application and monitor.host == A and monitor.protocol != "tcp":
             return self.application.respond(now)
         return PASS_RESULT, 0.01

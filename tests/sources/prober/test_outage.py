@@ -11,7 +11,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT
 from dnslb.sources.prober.scheduling.check_queue import QUEUE_SLOTS
-from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
+from tests.sources.prober.hosting_sim import BAD_GATEWAY, UNAVAILABLE, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
 A6 = "2001:db8::1"
@@ -240,6 +240,27 @@ def test_ipv4_check_that_starts_slightly_early_is_not_repeated() -> None:
     due_at = sim.schedule.probes[ipv4_pages[0]].due_at
     sim.run(due_at - 0.0015 - sim.now).recheck(ipv4_pages)
     assert sim.run(1).request_count(ipv4_pages[:1]) == 1
+
+
+@pytest.mark.parametrize("gap_s", [0.05, 0.3, 0.6, 1.2])
+def test_rate_limited_ipv4_page_stays_up_when_ipv6_fails_just_after_its_pass(gap_s: float) -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.rate_limited = dict.fromkeys(ipv4_pages, 0.0)
+    sim.fail(ipv6_pages)
+    sim.recheck(ipv4_pages)
+    sim.run(gap_s).recheck(ipv6_pages)
+    for _ in range(150):
+        assert sim.run(0.1).reported(ipv4_pages) == {UP}
+    assert sim.reported(ipv6_pages) == {DOWN}
+
+
+@pytest.mark.parametrize("gap_s", [0.05, 0.3, 0.6, 1.2])
+def test_503_just_after_a_pass_is_confirmed_over_both_families(gap_s: float) -> None:
+    sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.recheck(ipv4_pages)
+    sim.run(gap_s).fail(ipv4_pages + ipv6_pages, UNAVAILABLE)
+    sim.recheck(ipv6_pages)
+    assert sim.run(3).reported(ipv4_pages + ipv6_pages) == {DOWN}
 
 
 def test_site_that_keeps_an_ipv6_address_gets_no_extra_ipv4_checks() -> None:

@@ -1129,6 +1129,18 @@ def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
     assert distinct_votes(sim) == expected_votes
 
 
+def test_recheck_for_another_agent_survives_a_discarded_check():
+    monitor, sim = rate_limited_rare_check(0, breaks_at=10.02)
+    sim.run_until(10)
+    sim.schedule.recheck(monitor, sim.now)
+    sim.run_until(10.05)
+    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.run_until(10.1)
+    sim.schedule.recheck_suspect(sim.schedule.probes[monitor], sim.now)
+    sim.run_until(12)
+    assert distinct_votes(sim) == [UP, DOWN]
+
+
 def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> float:
     return next(
         time_s for time_s, votes, _ in sim.reports if time_s >= since_s and votes[index] == vote
