@@ -370,7 +370,12 @@ class _HttpCheck(_EpollCheck[K]):
             idle_pool.drain_and_close(self.sock)
         else:
             self.sock.close()
-        if request and idle_pool.end(request, result.healthy, is_connected=self.is_connected):
+        if request and idle_pool.end(
+            request,
+            result.healthy,
+            is_connected=self.is_connected,
+            may_be_rate_limit=result.reason.may_be_rate_limit,
+        ):
             result = RETRY_RESULT
         return (result, None) if should_repeat else (result,)
 
@@ -418,7 +423,7 @@ class _TaskCheck(Generic[K]):
             )
             if not result.healthy:
                 self._runner.pacer.record_failure(self._monitor, result.reason, mono_s())
-            if self._end_request(result.healthy):
+            if self._end_request(result.healthy, may_be_rate_limit=result.reason.may_be_rate_limit):
                 result = RETRY_RESULT
             self._runner.ended_checks.append((self._key, self, result))
             if self._should_repeat:
@@ -508,7 +513,7 @@ class _TaskCheck(Generic[K]):
     def dismiss(self, sock: socket.socket) -> None:
         self._runner.idle_connections.drain_and_close(sock)
 
-    def _end_request(self, healthy: bool | None) -> bool:
+    def _end_request(self, healthy: bool | None, *, may_be_rate_limit: bool = False) -> bool:
         """End the current request; return whether to retry it (see `IdleConnectionManager.end`)."""
         if self._request is not None:
             request, prior_delay_s = self._request
@@ -517,4 +522,9 @@ class _TaskCheck(Generic[K]):
         if self._tracked is None:
             return False
         idle_pool = self._runner.idle_connections
-        return idle_pool.end(self._tracked, healthy, is_connected=self.is_connected)
+        return idle_pool.end(
+            self._tracked,
+            healthy,
+            is_connected=self.is_connected,
+            may_be_rate_limit=may_be_rate_limit,
+        )

@@ -311,7 +311,12 @@ class IdleConnectionManager(Generic[K]):
         return not state.has_capacity and request.idle_sock is None
 
     def end(
-        self, request: TrackedRequest[K], healthy: bool | None, *, is_connected: bool = True
+        self,
+        request: TrackedRequest[K],
+        healthy: bool | None,
+        *,
+        is_connected: bool = True,
+        may_be_rate_limit: bool = False,
     ) -> bool:
         """Register the end of a request; return whether to ignore its failure and retry the check.
 
@@ -337,19 +342,31 @@ class IdleConnectionManager(Generic[K]):
             elif request.is_trial:
                 state.has_capacity = True
         elif healthy is False:
-            is_new_failure = monitor not in state.failing_monitors
-            state.failing_monitors.add(monitor)
-            if is_new_failure and request.idle_sock is not None:
-                self._close_to_make_room(state)
-                if is_connected and not state.has_capacity:
-                    # The server may limit its request rate. Every trial check that follows a new
-                    # idle connection would then fail, so back off.
-                    self._back_off(state, REFUSAL_PENALTY)
-                if is_connected:
-                    state.retry_monitor = monitor
-                    return True
-            # The server is down, so the outage, not an idle timeout, closed its idle connections.
-            # Reset the count of closed connections.
+            return self._record_failure(
+                request, is_connected=is_connected, may_be_rate_limit=may_be_rate_limit
+            )
+        return False
+
+    def _record_failure(
+        self, request: TrackedRequest[K], *, is_connected: bool, may_be_rate_limit: bool
+    ) -> bool:
+        """Register a failed request; return whether to ignore it and retry the check."""
+        state = request.state
+        monitor = request.monitor
+        is_new_failure = monitor not in state.failing_monitors
+        state.failing_monitors.add(monitor)
+        if is_new_failure and request.idle_sock is not None:
+            self._close_to_make_room(state)
+            if is_connected and not state.has_capacity:
+                # The server may limit its request rate. Every trial check that follows a new
+                # idle connection would then fail, so back off.
+                self._back_off(state, REFUSAL_PENALTY)
+            if is_connected:
+                state.retry_monitor = monitor
+                return True
+        # The server is down, so the outage, not an idle timeout, closed its idle connections.
+        # A single rate-limited response does not show that.
+        if not (is_new_failure and may_be_rate_limit):
             state.early_close_score = 0.0
         return False
 

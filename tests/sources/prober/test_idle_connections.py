@@ -529,6 +529,20 @@ def test_backoff_grows_while_healthy_server_closes_idle_connections(
     assert len(attempt_times) < 15
 
 
+def test_rate_limited_recheck_does_not_excuse_a_closed_connection(
+    pool_harness: IdlePoolHarness,
+) -> None:
+    """Otherwise each repeat of that recheck would pass, be closed and prompt the next one."""
+    monitor = http_monitor(80)
+    for _ in range(EARLY_CLOSES_MAX):
+        pool_harness.simulate_check(monitor).close()
+        assert pool_harness.poll_recheck_keys() == ["a"]
+        recheck = pool_harness.connections.begin("a", monitor, 80)
+        pool_harness.connections.end(recheck, healthy=False, may_be_rate_limit=True)
+        pool_harness.now += 1
+    assert pool_harness.simulate_check(monitor) is None
+
+
 def test_connection_is_kept_again_after_server_recovers(pool_harness: IdlePoolHarness) -> None:
     for _ in range(10):
         peer_socket = pool_harness.simulate_check(http_monitor(80))
