@@ -1074,14 +1074,14 @@ def test_pass_before_a_clear_does_not_replace_its_rate_limited_check(
     assert is_broken or passed_at > cleared_at
 
 
-def rate_limited_rare_check(gap_s: float, breaks_at: float = math.inf):
-    """Return a monitor and its simulation; the server returns 503 for ``gap_s`` after each pass."""
+def rate_limited_rare_check(gap_s: float, breaks_at: float = math.inf, status: int = 503):
+    """Return a monitor and its simulation; the server fails for ``gap_s`` after each pass."""
     passed_at = -math.inf
 
     def respond(_, now):
         nonlocal passed_at
         if now < passed_at + gap_s or now >= breaks_at:
-            return CheckResult(False, Reason("status", status=503)), 0.001
+            return CheckResult(False, Reason("status", status=status)), 0.001
         passed_at = now
         return PASS_RESULT, 0.001
 
@@ -1117,11 +1117,22 @@ def test_pass_of_a_forced_recheck_also_serves_a_request_just_after_it():
     assert distinct_votes(sim) == [UP]
 
 
+def test_pass_for_another_agent_does_not_serve_a_later_forced_recheck():
+    monitor, sim = rate_limited_rare_check(0, breaks_at=10.05)
+    sim.run_until(10)
+    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.run_until(10.1)
+    sim.schedule.force_recheck(monitor, sim.now)
+    sim.run_until(12)
+    assert distinct_votes(sim) == [UP, DOWN]
+
+
+@pytest.mark.parametrize("status", [503, 403])
 @pytest.mark.parametrize(("breaks_at", "expected_votes"), [(10.05, [UP, DOWN]), (math.inf, [UP])])
 def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
-    breaks_at: float, expected_votes: list[int]
+    breaks_at: float, expected_votes: list[int], status: int
 ):
-    monitor, sim = rate_limited_rare_check(0.9, breaks_at)
+    monitor, sim = rate_limited_rare_check(0.9, breaks_at, status)
     for requested_at in (10.0, 10.1, 10.5):
         sim.run_until(requested_at)
         sim.schedule.recheck_if_up(monitor, sim.now)
