@@ -72,8 +72,9 @@ class HostingSim(ScheduleSim):
         self.other_pages = [m for m in monitors if m.host == B and m.path == "/"]
         self.faults: dict[Monitor, TimedResult] = {}
         self.application: Application | None = None
-        # These pages return 503 for 0.9 s after each pass; the value is the time of that pass.
+        # These pages fail for 0.9 s after each pass; the value is the time of that pass.
         self.rate_limited: dict[Monitor, float] = {}
+        self.rate_limit_result = UNAVAILABLE
         super().__init__(monitor_list(*monitors), self._respond, accepts_connections=True)
 
     def _respond(self, monitor: Monitor, now: float) -> TimedResult:
@@ -81,7 +82,7 @@ class HostingSim(ScheduleSim):
             return self.faults[monitor]
         if monitor in self.rate_limited:
             if now < self.rate_limited[monitor] + 0.9:
-                return UNAVAILABLE, 0.01
+                return self.rate_limit_result, 0.01
             self.rate_limited[monitor] = now
         if self.application and monitor.host == A and monitor.protocol != "tcp":
             return self.application.respond(now)

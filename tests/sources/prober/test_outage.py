@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT
+from dnslb.sources.prober.result import PASS_RESULT, failed
 from dnslb.sources.prober.scheduling.check_queue import QUEUE_SLOTS
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, UNAVAILABLE, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
@@ -243,8 +243,12 @@ def test_ipv4_check_that_starts_slightly_early_is_not_repeated() -> None:
 
 
 @pytest.mark.parametrize("gap_s", [0.05, 0.3, 0.6, 1.2])
-def test_rate_limited_ipv4_page_stays_up_when_ipv6_fails_just_after_its_pass(gap_s: float) -> None:
+@pytest.mark.parametrize("rejection", [UNAVAILABLE, failed("connection reset")])
+def test_rate_limited_ipv4_page_stays_up_when_ipv6_fails_just_after_its_pass(
+    gap_s: float, rejection
+) -> None:
     sim, ipv4_pages, ipv6_pages = dual_stack_site()
+    sim.rate_limit_result = rejection
     sim.rate_limited = dict.fromkeys(ipv4_pages, 0.0)
     sim.fail(ipv6_pages)
     sim.recheck(ipv4_pages)

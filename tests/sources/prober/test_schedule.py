@@ -1140,6 +1140,18 @@ def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
     assert distinct_votes(sim) == expected_votes
 
 
+def test_report_during_a_rate_limited_check_does_not_make_it_count():
+    monitor, sim = rate_limited_rare_check(0.9)
+    for requested_at in (10.0, 10.1):
+        sim.run_until(requested_at)
+        sim.schedule.recheck(monitor, sim.now)
+    sim.run_until(10.1005)
+    assert sim.schedule.probes[monitor].state == "running"
+    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.run_until(12)
+    assert distinct_votes(sim) == [UP]
+
+
 def test_recheck_for_another_agent_survives_a_discarded_check():
     monitor, sim = rate_limited_rare_check(0, breaks_at=10.02)
     sim.run_until(10)

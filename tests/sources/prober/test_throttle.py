@@ -10,6 +10,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
+from dnslb.sources.prober.scheduling.probe import RATE_LIMIT_PAUSE_S
 from dnslb.sources.prober.scheduling.throttle import (
     ACTIVE_S,
     BATCH_GAP_S_MAX,
@@ -31,9 +32,10 @@ class StarvedSchedule(ScheduleSim):
         protocol: str = "http",
         counts: Sequence[int] = (40, 40, 40),
         hosts: Sequence[str] = HOSTS,
+        interval_s: float = Monitor.interval_s,
     ) -> None:
         self.monitors = [
-            Monitor(protocol, host, 80, f"/{number}")  # type: ignore[arg-type]
+            Monitor(protocol, host, 80, f"/{number}", interval_s=interval_s)
             for number in range(max(counts))
             for host, count in zip(hosts, counts, strict=True)
             if number < count
@@ -161,6 +163,16 @@ def test_requested_check_goes_ahead_of_the_suspects() -> None:
         sim.schedule.recheck_if_up(anchor, sim.now)
         assert anchor in sim.starve(URGENT_BATCH_GAP_S_MAX)
     assert sim.schedule.throttle.expects_down_votes
+
+
+def test_requested_check_keeps_its_priority_during_the_pause_after_a_pass() -> None:
+    sim = StarvedSchedule(interval_s=20)
+    sim.starve(20)
+    while not (passed := sim.starve(0.1)):
+        pass
+    sim.starve(0.1)
+    sim.schedule.recheck_if_up(passed[0], sim.now)
+    assert passed[0] in sim.starve(RATE_LIMIT_PAUSE_S + URGENT_BATCH_GAP_S_MAX)
 
 
 def test_suspects_stay_ahead_while_tls_handshakes_are_backed_up() -> None:
