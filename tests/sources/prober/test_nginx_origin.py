@@ -28,6 +28,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.idle_connections import IdleConnectionManager
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
@@ -52,11 +53,12 @@ server {{
     proxy_cache_use_stale http_503; add_header X-Cached $upstream_cache_status;
   }}
   location /limited {{ limit_req zone=slow; proxy_pass http://127.0.0.1:{app}; }}
+  location /too-many {{ return 429; }}
   location /hang-up {{ return 444; }}
 }}
 server {{ listen 127.0.0.1:{client} ssl; ssl_client_certificate ca.pem; ssl_verify_client on; }}
 server {{ listen 127.0.0.1:{leaf} ssl; ssl_certificate leaf.pem; ssl_certificate_key key.pem; }}
-server {{ listen 127.0.0.1:{chain} ssl; }}
+server {{ listen 127.0.0.1:{chain} ssl; location /too-many {{ return 429; }} }}
 server {{ listen 127.0.0.1:{proxied} proxy_protocol; }}
 server {{ listen 127.0.0.1:{proxied_tls} ssl proxy_protocol; }}
 """
@@ -218,3 +220,24 @@ async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(
         for _ in range(3):
             report = await reports.wait_for(lambda _: True)
             assert (report.votes, report.reasons) == (bytes([UP]), {})
+
+
+@pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
+@pytest.mark.parametrize(("path", "expected"), [("/too-many", True), ("/missing", False)])
+async def test_idle_connection_manager_learns_whether_a_failure_may_be_a_rate_limit(
+    nginx_site, monkeypatch, port, protocol, path, expected
+):
+    """Plain HTTP and HTTPS checks end in different code."""
+    reported_values = set()
+    end_request = IdleConnectionManager.end
+
+    def record_and_end(manager, request, healthy, **options):
+        if healthy is False:
+            reported_values.add(options.get("may_be_rate_limit", False))
+        return end_request(manager, request, healthy, **options)
+
+    monkeypatch.setattr(IdleConnectionManager, "end", record_and_end)
+    monitor = replace(nginx_site.monitor(port, path, protocol), interval_s=3600)
+    async with running_prober(monitor) as (_, reports):
+        await reports.wait_for(lambda report: any(r.status for r in report.reasons.values()))
+    assert reported_values == {expected}
