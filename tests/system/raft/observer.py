@@ -2,7 +2,8 @@
 
 The checks do not depend on timing. Every response contains a healthy endpoint; an endpoint that has
 been published since it became healthy stays published; the marker never decreases; and each term
-has one writer.
+has one writer. The second check assumes that no vote from before an endpoint's previous change is
+still on its way, so a test that delays votes must wait for them between changes.
 """
 
 from __future__ import annotations

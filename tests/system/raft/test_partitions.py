@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -102,6 +103,19 @@ class MultiHostDeployment:
     def recover_endpoint(self, address: str) -> None:
         self.observer.recover_endpoint(address)
         self.wait(lambda: self.observer.is_settled)
+
+    def have_all_votes_arrived(self, address: str) -> bool:
+        """Return whether every member has every agent's vote for the endpoint's current state."""
+        expected_vote = "up" if self.observer.states_by_ip[address].is_up else "down"
+        return all(
+            self.votes_seen_by(name, address) == dict.fromkeys(MEMBERS, expected_vote)
+            for name in MEMBERS
+        )
+
+    def votes_seen_by(self, name: str, address: str) -> dict[str, str]:
+        endpoints = self.cluster.client(name).get("/endpoints").value
+        (endpoint,) = [endpoint for endpoint in endpoints if endpoint["address"] == address]
+        return {agent: vote["vote"] for agent, vote in endpoint["votes"].items()}
 
     def print_state(self) -> None:
         """Print the final state, to help with debugging a failure."""
@@ -222,9 +236,7 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
 
 def down(deployment: MultiHostDeployment, name: str, address: str) -> bool:
     """Return whether this member's agent reports the endpoint as down."""
-    endpoints = deployment.cluster.client(name).get("/endpoints").value
-    (endpoint,) = [endpoint for endpoint in endpoints if endpoint["address"] == address]
-    return bool(endpoint["votes"][name]["vote"] == "down")
+    return deployment.votes_seen_by(name, address)[name] == "down"
 
 
 @pytest.mark.long
@@ -283,7 +295,7 @@ def test_dns_responses_stay_correct_under_random_partitions(
     rng, deadline = random.Random(seed), time.monotonic() + 90
     all_routes = [(a, b) for a in (*MEMBERS, DNS_HOST) for b in (*MEMBERS, DNS_HOST) if a != b]
     heal_time_by_route: dict[tuple[str, str], float] = {}
-    fault_count = 0
+    partition_count = toggle_count = 0
     while time.monotonic() < deadline:
         deployment.observer.assert_no_violations()
         for route, heal_at in list(heal_time_by_route.items()):
@@ -296,22 +308,33 @@ def test_dns_responses_stay_correct_under_random_partitions(
         ):
             deployment.network.partition(route)
             heal_time_by_route[route] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
-            fault_count += 1
-        fault_count += toggle_endpoint(deployment, rng)
+            partition_count += 1
+        toggle_count += toggle_endpoint(deployment, rng)
         time.sleep(rng.uniform(0, 0.1))
     deployment.network.heal(*heal_time_by_route)
     for address, endpoint_state in deployment.observer.states_by_ip.items():
         if not endpoint_state.is_up:
             deployment.wait(lambda state=endpoint_state: not state.published)  # type: ignore[misc]
+            deployment.wait(partial(deployment.have_all_votes_arrived, address))
             deployment.observer.recover_endpoint(address)
     deployment.assert_converged("unstable")  # Each server has failed again and again.
     stats = deployment.observer.stats
-    print(f"{fault_count} faults, {stats.response_count} answers, terms {stats.terms}")
+    print(f"{partition_count} partitions, {toggle_count} failures and recoveries")
+    print(f"{stats.response_count} answers, terms {stats.terms}")
+    assert stats.failover_times_s
+    assert stats.recovery_times_s
 
 
 def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
+    """Fail or recover a random endpoint, unless a partition still delays a vote for it.
+
+    A delayed vote counts while it is fresh (safety rule 4.2). After another toggle, it could
+    complete a majority for the endpoint's previous state, which the observer does not allow.
+    """
     address = rng.choice(sorted(deployment.observer.states_by_ip))
     endpoint_state = deployment.observer.states_by_ip[address]
+    if not deployment.have_all_votes_arrived(address):
+        return False
     if deployment.observer.may_fail(address):
         deployment.observer.fail_endpoint(address)
         return True
