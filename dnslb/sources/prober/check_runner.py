@@ -228,6 +228,8 @@ class CheckRunner(Generic[K]):
         if isinstance(outcome, CheckResult):
             if not outcome.healthy:
                 self.pacer.record_failure(check.monitor, outcome.reason, mono_s())
+            elif outcome.is_rejection:
+                self.pacer.record_rejection(check.monitor, mono_s())
             final_results = check.finish(self.idle_connections, outcome)
             results += [(check.key, result) for result in final_results]
         else:
@@ -423,6 +425,8 @@ class _TaskCheck(Generic[K]):
             )
             if not result.healthy:
                 self._runner.pacer.record_failure(self._monitor, result.reason, mono_s())
+            elif result.is_rejection:
+                self._runner.pacer.record_rejection(self._monitor, mono_s())
             if self._end_request(result.healthy, may_be_rate_limit=result.reason.may_be_rate_limit):
                 result = RETRY_RESULT
             self._runner.ended_checks.append((self._key, self, result))

@@ -34,12 +34,16 @@ class RequestPacer:
 
     def record_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:
         """Start pacing a server if ``reason`` may be its rate limit."""
-        server = self.servers.get(monitor.host)
         if reason.may_be_rate_limit:
-            next_slot_at = max(now + _slot_gap_s(monitor), server.next_slot_at if server else now)
-            self.servers[monitor.host] = _PacedServer(next_slot_at, now + PACING_DURATION_S)
-        elif server is not None and reason.kind == "refused":
+            self.record_rejection(monitor, now)
+        elif reason.kind == "refused" and (server := self.servers.get(monitor.host)):
             server.next_slot_at = now  # The request did not arrive, so the next one need not wait.
+
+    def record_rejection(self, monitor: Monitor, now: float) -> None:
+        """Start or continue pacing a server whose rate limit may have rejected a request."""
+        server = self.servers.get(monitor.host)
+        next_slot_at = max(now + _slot_gap_s(monitor), server.next_slot_at if server else now)
+        self.servers[monitor.host] = _PacedServer(next_slot_at, now + PACING_DURATION_S)
 
     def is_paced(self, monitor: Monitor, now: float) -> bool:
         """Return whether a request that starts now would be given a turn."""

@@ -32,6 +32,11 @@ class CheckResult(NamedTuple):
         """The reason if the check failed or was inconclusive; None if it succeeded."""
         return None if self.healthy else self.reason
 
+    @property
+    def is_rejection(self) -> bool:
+        """Whether the check passed with status 429, which says nothing about the application."""
+        return False
+
 
 class Progress:
     """The partial result of a running check."""

@@ -23,7 +23,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor, Protocol
-from dnslb.model.votes.health import UP, Report
+from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
@@ -37,6 +37,7 @@ PORT_NAMES = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
 CONFIG = """
 proxy_cache_path cache keys_zone=pages:1m;
 limit_req_zone $binary_remote_addr zone=slow:1m rate=1r/m;
+limit_req_zone $server_port$uri zone=fast:1m rate=1r/s;
 root .; ssl_certificate chain.pem; ssl_certificate_key key.pem;
 server {{
   listen 127.0.0.1:{app};
@@ -54,11 +55,19 @@ server {{
   }}
   location /limited {{ limit_req zone=slow; proxy_pass http://127.0.0.1:{app}; }}
   location /too-many {{ return 429; }}
+  location /broken {{ limit_req zone=fast; limit_req_status 429; proxy_pass http://unix:gone; }}
+  location /paced {{
+    limit_req zone=fast; limit_req_status 429; proxy_pass http://127.0.0.1:{app};
+  }}
   location /hang-up {{ return 444; }}
 }}
 server {{ listen 127.0.0.1:{client} ssl; ssl_client_certificate ca.pem; ssl_verify_client on; }}
 server {{ listen 127.0.0.1:{leaf} ssl; ssl_certificate leaf.pem; ssl_certificate_key key.pem; }}
-server {{ listen 127.0.0.1:{chain} ssl; location /too-many {{ return 429; }} }}
+server {{
+  listen 127.0.0.1:{chain} ssl;
+  location /too-many {{ return 429; }}
+  location /broken {{ limit_req zone=fast; limit_req_status 429; proxy_pass http://unix:gone; }}
+}}
 server {{ listen 127.0.0.1:{proxied} proxy_protocol; }}
 server {{ listen 127.0.0.1:{proxied_tls} ssl proxy_protocol; }}
 """
@@ -241,3 +250,24 @@ async def test_idle_connection_manager_learns_whether_a_failure_may_be_a_rate_li
     async with running_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: any(r.status for r in report.reasons.values()))
     assert reported_values == {expected}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
+async def test_429_of_a_rate_limit_does_not_hide_a_failed_application(nginx_site, port, protocol):
+    monitor = replace(
+        nginx_site.monitor(port, "/broken", protocol), interval_s=10, expect=OK_RANGES
+    )
+    async with running_prober(monitor) as (_, reports):
+        report = await reports.wait_for(lambda report: report.votes[0] in (UP, DOWN))
+    assert (report.votes[0], report.reasons[0].status) == (DOWN, 502)
+
+
+@pytest.mark.slow
+async def test_error_page_of_a_rate_limit_is_not_reported_as_the_origin(nginx_site):
+    monitor = replace(nginx_site.monitor("web", "/paced"), expect=OK_RANGES)
+    async with running_prober(monitor) as (prober, reports):
+        report = await reports.wait_for(
+            lambda report: report.origins or prober.counts.passed_count >= 15
+        )
+    assert not report.origins
