@@ -20,7 +20,7 @@ import trio
 
 from dnslb.errors import LocalError
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import HostPort, Monitor
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks import exec as exec_check, tcp
@@ -33,7 +33,7 @@ from dnslb.sources.prober.checks.web.codec import CheckExchange
 from dnslb.sources.prober.checks.web.http import RequestTarget, TrustStore
 from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
-from dnslb.sources.prober.idle_connections import HostPort, IdleConnectionManager, TrackedRequest
+from dnslb.sources.prober.idle_connections import IdleConnectionManager, TrackedRequest
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import (
     ALWAYS_HEALTHY_RESULT,
@@ -226,10 +226,7 @@ class CheckRunner(Generic[K]):
         if outcome is None:
             return
         if isinstance(outcome, CheckResult):
-            if not outcome.healthy:
-                self.pacer.record_failure(check.monitor, outcome.reason, mono_s())
-            elif outcome.is_rejection:
-                self.pacer.record_rejection(check.monitor, mono_s())
+            self.pacer.record_result(check.monitor, outcome, mono_s())
             final_results = check.finish(self.idle_connections, outcome)
             results += [(check.key, result) for result in final_results]
         else:
@@ -423,10 +420,7 @@ class _TaskCheck(Generic[K]):
             result = await self._run_check(
                 CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
             )
-            if not result.healthy:
-                self._runner.pacer.record_failure(self._monitor, result.reason, mono_s())
-            elif result.is_rejection:
-                self._runner.pacer.record_rejection(self._monitor, mono_s())
+            self._runner.pacer.record_result(self._monitor, result, mono_s())
             if self._end_request(result.healthy, may_be_rate_limit=result.reason.may_be_rate_limit):
                 result = RETRY_RESULT
             self._runner.ended_checks.append((self._key, self, result))

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.model.checks.monitor import HostPort
 from dnslb.net.clock import mono_s
 
 CONCURRENCY_MIN = 32
@@ -41,8 +42,6 @@ HUNG_AFTER_S = 1.0
 HUNG_FACTOR = 3.0
 """A request hangs after `HUNG_AFTER_S`, and this many times its server's current response time."""
 _HUNG_POLL_S = 0.2
-
-HostPort = tuple[str, int]
 
 
 class AdmittedRequest(NamedTuple):

@@ -27,7 +27,7 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import HostPort, Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.tcp import start_connect
 from dnslb.sources.prober.graceful_close import GracefulCloser
@@ -36,8 +36,6 @@ from dnslb.sources.prober.result import CheckFailed
 K = TypeVar("K")
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.sources.prober.held")
-HostPort = tuple[str, int]
-"""An address and a port."""
 
 CONNS_MAX = 20_000
 SPARE_CONNECTIONS = 3

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.result import CheckResult
 
 REQUEST_GAP_S = 0.25
 """The time between requests to a paced server, unless the check's interval is too short for it."""
@@ -32,14 +33,21 @@ class RequestPacer:
     def __init__(self) -> None:
         self.servers: dict[str, _PacedServer] = {}
 
+    def record_result(self, monitor: Monitor, result: CheckResult, now: float) -> None:
+        """Record the end of a check. A rate limit can also cause a pass, with status 429."""
+        if not result.healthy:
+            self.record_failure(monitor, result.reason, now)
+        elif result.is_rejection:
+            self._record_rejection(monitor, now)
+
     def record_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:
         """Start pacing a server if ``reason`` may be its rate limit."""
         if reason.may_be_rate_limit:
-            self.record_rejection(monitor, now)
+            self._record_rejection(monitor, now)
         elif reason.kind == "refused" and (server := self.servers.get(monitor.host)):
             server.next_slot_at = now  # The request did not arrive, so the next one need not wait.
 
-    def record_rejection(self, monitor: Monitor, now: float) -> None:
+    def _record_rejection(self, monitor: Monitor, now: float) -> None:
         """Start or continue pacing a server whose rate limit may have rejected a request."""
         server = self.servers.get(monitor.host)
         next_slot_at = max(now + _slot_gap_s(monitor), server.next_slot_at if server else now)

@@ -156,7 +156,7 @@ class LimitedHostingSim(HostingSim):
         if response is HANG:
             return HANG
         if response is REJECTION:
-            self.pacer.record_rejection(monitor, now + wait_s)
+            self.pacer.record_result(monitor, TOO_MANY_REQUESTS, now + wait_s)
         result, duration_s = response
         return result, wait_s + duration_s
 

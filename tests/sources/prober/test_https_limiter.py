@@ -6,7 +6,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.sources.prober.https_limiter import CONCURRENCY_MIN, HandshakeLimiter, HostPort
+from dnslb.model.checks.monitor import HostPort
+from dnslb.sources.prober.https_limiter import CONCURRENCY_MIN, HandshakeLimiter
 
 pytestmark = pytest.mark.slow
 

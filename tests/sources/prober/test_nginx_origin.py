@@ -30,6 +30,7 @@ from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.idle_connections import IdleConnectionManager
 from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.request_pacer import RequestPacer
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -250,6 +251,19 @@ async def test_idle_connection_manager_learns_whether_a_failure_may_be_a_rate_li
     async with running_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: any(r.status for r in report.reasons.values()))
     assert reported_values == {expected}
+
+
+@pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
+@pytest.mark.parametrize(("path", "is_paced"), [("/too-many", True), ("/index.html", False)])
+async def test_pass_with_status_429_starts_pacing(
+    nginx_site, monkeypatch, port, protocol, path, is_paced
+):
+    pacer = RequestPacer()
+    monkeypatch.setattr("dnslb.sources.prober.check_runner.RequestPacer", lambda: pacer)
+    monitor = replace(nginx_site.monitor(port, path, protocol), expect=OK_RANGES)
+    async with running_prober(monitor) as (_, reports):
+        await reports.wait_for(lambda report: report.votes[0] == UP)
+    assert (monitor.host in pacer.servers) == is_paced
 
 
 @pytest.mark.slow

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from dnslb.model.checks.monitor import HostPort
 from dnslb.sources.prober.scheduling.probe import Probe
-
-_Server = tuple[str, int]
 
 
 class FairQueue:
@@ -21,21 +20,21 @@ class FairQueue:
         # All probes in order, with the time at which each came due. Callers only read it.
         self.probes: OrderedDict[Probe, float] = OrderedDict()
         # The same probes by server. The server that has had its turn most recently is last.
-        self._probes_by_server: OrderedDict[_Server, OrderedDict[Probe, None]] = OrderedDict()
+        self._probes_by_server: OrderedDict[HostPort, OrderedDict[Probe, None]] = OrderedDict()
         self._is_server_turn = False
 
     def append(self, probe: Probe, due_at: float) -> None:
         self.probes[probe] = due_at
-        self._probes_by_server.setdefault(_server_of(probe), OrderedDict())[probe] = None
+        self._probes_by_server.setdefault(probe.host_port, OrderedDict())[probe] = None
 
     def move_to_front(self, probe: Probe) -> None:
         """Put a queued probe ahead of all others. Other servers keep their turns."""
         self.probes.move_to_end(probe, last=False)
-        self._probes_by_server[_server_of(probe)].move_to_end(probe, last=False)
+        self._probes_by_server[probe.host_port].move_to_end(probe, last=False)
 
     def remove(self, probe: Probe) -> float:
         """Remove a queued probe, and return when it came due."""
-        server = _server_of(probe)
+        server = probe.host_port
         del self._probes_by_server[server][probe]
         if not self._probes_by_server[server]:
             del self._probes_by_server[server]
@@ -46,10 +45,6 @@ class FairQueue:
         next_server_probes = next(iter(self._probes_by_server.values()))
         probe = next(iter(next_server_probes if self._is_server_turn else self.probes))
         self._is_server_turn = not self._is_server_turn
-        self._probes_by_server.move_to_end(_server_of(probe))
+        self._probes_by_server.move_to_end(probe.host_port)
         self.remove(probe)
         return probe
-
-
-def _server_of(probe: Probe) -> _Server:
-    return probe.monitor.host, probe.monitor.port

@@ -16,10 +16,9 @@ from collections.abc import Container
 from dataclasses import dataclass
 
 from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.checks.monitor import HostPort
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.probe import LONG_INTERVAL_S, NEVER, RATE_LIMIT_PAUSE_S, Probe
-
-HostPort = tuple[str, int]
 
 
 @dataclass(slots=True)
@@ -47,7 +46,7 @@ class RejectionFilter:
             return
         if result.healthy or result.reason.status:
             probe.has_other_response = True
-        port = self._ports.get(_host_port(probe)) if self._ports else None
+        port = self._ports.get(probe.host_port) if self._ports else None
         if port is not None and is_page_check(probe.monitor):
             port.discarding_since = NEVER
             if not result.healthy:
@@ -57,7 +56,7 @@ class RejectionFilter:
         """Record a rejection, and return whether the vote must ignore it."""
         if not probe.doubts_rejections:
             return False
-        port = self._ports.setdefault(_host_port(probe), _LimitedPort())
+        port = self._ports.setdefault(probe.host_port, _LimitedPort())
         port.rejected_at = now
         recent_from = now - _patience_s(probe)
         is_healthy = probe.vote.state == "up" and not probe.vote.is_presumed_down
@@ -69,12 +68,8 @@ class RejectionFilter:
 
     def is_port_limited(self, probe: Probe, now: float) -> bool:
         """Return whether a page on the probe's port has recently been rejected."""
-        port = self._ports.get(_host_port(probe))
+        port = self._ports.get(probe.host_port)
         return port is not None and port.rejected_at > now - _patience_s(probe)
-
-
-def _host_port(probe: Probe) -> HostPort:
-    return probe.monitor.host, probe.monitor.port
 
 
 def _patience_s(probe: Probe) -> float:
