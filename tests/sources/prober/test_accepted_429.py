@@ -137,6 +137,32 @@ def test_rejected_regular_checks_of_a_healthy_server_are_not_repeated():
     assert distinct_votes(sim) == [UP]
 
 
+@pytest.mark.parametrize("failure", [ERROR, HANG], ids=["error", "hang"])
+@pytest.mark.parametrize("offset_s", [0.1, 0.4])
+def test_agents_that_share_a_limit_agree_on_a_failure_if_their_checks_coincide(offset_s, failure):
+    """Agents behind one NAT address, which were started together."""
+    server = LimitedServer(1)
+    monitor = Monitor("http", A, 80, interval_s=10, timeout_s=10, expect=OK_RANGES)
+    agents = [
+        ScheduleSim(monitor_list(monitor), server.respond, accepts_connections=True)
+        for _ in range(3)
+    ]
+    for number, agent in enumerate(agents):
+        agent.schedule.stagger_checks(number * offset_s / monitor.interval_s, 0.0, agent.now)
+
+    def run_all(duration_s):
+        for _ in range(duration_s * 20):
+            for agent in agents:
+                agent.run_until(agent.now + 0.05)
+
+    run_all(60)
+    server.response = failure
+    run_all(10 + (20 if failure is HANG else 3))
+    for _ in range(100):
+        assert [agent.reports[-1][1][0] for agent in agents].count(DOWN) >= 2
+        run_all(1)
+
+
 class LimitedHostingSim(HostingSim):
     """All pages of server A share one rate limit, and are paced as in `CheckRunner`."""
 
@@ -189,10 +215,13 @@ def test_static_websites_do_not_bring_failed_pages_back():
     server, sim = limit_running_server(1, name_count=20, interval_s=20.0)
     sim.static_pages = set(sim.pages[::5])
     server.response = ERROR
-    sim.run(500)
-    for page in sim.pages:
-        expected_votes = [UP] if page in sim.static_pages else [UP, DOWN]
-        assert distinct_votes(sim, sim.schedule.probes[page].index) == expected_votes
+    for _ in range(500):
+        sim.run(1)
+        # In an outage, a static page may be presumed down until its own check passes.
+        assert {sim.schedule.probes[page].vote.value for page in sim.static_pages} == {UP}
+    assert sim.reported(sim.static_pages) == {UP}
+    for page in set(sim.pages) - sim.static_pages:
+        assert distinct_votes(sim, sim.schedule.probes[page].index) == [UP, DOWN]
 
 
 @pytest.mark.parametrize(("name_count", "interval_s"), [(2, 10.0), (60, 80.0)])
