@@ -27,7 +27,7 @@ def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
     config = loader.load(example.replace("/etc/dnslb", str(loader.directory)))
     monitor = config.loadbalancers[0].endpoints[0].monitor
     token = SourcedValue(f"file:{loader.directory}/health-token", "Bearer 1234")
-    assert monitor.expect == (200, 299, 429, 429)
+    assert monitor.expect == (200, 299, 401, 401)
     assert monitor.http == HttpOptions(
         headers=(("X-Probe", SourcedValue("dnslb", "dnslb")), ("Authorization", token)),
         body='regex:"database": *"(ok|slow)"',
