@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import subprocess
 import sys
 import zlib
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.scorecard.case import parse_case
+from tests.scorecard.case import OPTIONS, parse_case
 from tests.scorecard.causes import CAUSES
 from tests.scorecard.mutations import MUTATIONS
 from tests.scorecard.pairs import LOAD_AXES, PLAIN_AXES, missing_pairs
@@ -27,6 +28,16 @@ PAST_BUGS = [
     "two/ipv4/12/restarts-then-loop/fast/ttl-10",
     "two/ipv4/12/renewals/fast",
     "standby/dual/21/one-page",
+    "three/ipv4/3/shared-120/website-down",
+    "three/dual/3/ipv4-of-all/website-down",
+    "standby/ipv4/3/one-page-everywhere/website-just-ended",
+]
+EVENTS_OF_EACH_BACKGROUND = [
+    "crash",
+    "second-failure",
+    "shared-120",
+    "one-page-everywhere",
+    "ipv4-of-all",
 ]
 CASES_PER_TEST = 10
 
@@ -88,8 +99,23 @@ def test_named_cases_are_recorded():
 
 
 def test_record_has_every_applicable_pair_of_values():
-    assert not missing_pairs([case for case in RECORD if not case.application], PLAIN_AXES)
-    assert not missing_pairs([case for case in RECORD if case.application], LOAD_AXES)
+    cases = [case for case in RECORD if not case.background_name]
+    assert not missing_pairs([case for case in cases if not case.application], PLAIN_AXES)
+    assert not missing_pairs([case for case in cases if case.application], LOAD_AXES)
+
+
+def test_every_background_meets_a_failover_and_each_kind_of_outage():
+    backgrounds = filter(None, OPTIONS["background_name"])
+    required = set(itertools.product(backgrounds, EVENTS_OF_EACH_BACKGROUND))
+    assert not required - {(case.background_name, case.event_name) for case in RECORD}
+
+
+@pytest.mark.parametrize("is_lasting", [True, False], ids=["lasting", "ended"])
+def test_backgrounds_meet_many_names_a_cluster_and_an_interruption(is_lasting):
+    cases = [c for c in RECORD if c.background_name and c.background.is_lasting == is_lasting]
+    assert 60 in {case.size for case in cases}
+    assert "raft" in {case.election for case in cases}
+    assert {"restart", "leader-lost"} <= {case.interruption for case in cases}
 
 
 def test_missing_pair_is_found():
@@ -130,6 +156,9 @@ def test_new_fault_or_clearly_higher_share_is_worse(faults, percent, is_worse, c
         ("two/dual/3/crash/leader-lost", "needs the option raft"),
         ("two/dual/3/crash/restart/reload", "exclude each other"),
         ("two/ipv4/3/stall-63", "needs an application"),
+        ("two/ipv4/2/crash/website-down", "a background needs 3 names"),
+        ("two/mixed/3/crash/ipv6-down", "needs IPv6 on the last server"),
+        ("two/ipv4/3/stall-63/php/drained", "cannot leave out a background"),
     ],
 )
 def test_invalid_name_of_a_case_is_explained(name, error):
