@@ -101,11 +101,13 @@ class ProblemRouter:
         if any(key.kind in LEASE_RISK_KINDS for key in critical):
             return {}  # That alert names the obstacle, and is sent without a leader.
         covered_keys = _critical_keys(known.cluster_only)
+        firing_keys = _critical_keys(i for i in known.cluster_only if not i.ended_wall)
         roots = {
             problem.root
             for key, problem in critical.items()
             if key.kind in GUARANTEE_KINDS
-            if covered_keys.isdisjoint((key, problem.root, *problem.continues))
+            if covered_keys.isdisjoint((key, problem.root))
+            if firing_keys.isdisjoint(problem.continues)
             if not self._is_always_own(problem)
         }
         return {key: problem for key, problem in critical.items() if problem.root in roots}

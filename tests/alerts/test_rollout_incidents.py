@@ -151,6 +151,14 @@ def test_name_joins_the_page_for_an_outage_of_all_its_servers(addresses: tuple[s
     assert rollout.messages(90) == []
 
 
+def test_name_does_not_join_an_old_page_about_its_servers():
+    rollout = Rollout(make_balancer(WWW, A, B), make_balancer(EXTRA, page_url(A), page_url(B)))
+    rollout.vote_all({A: "down", B: "down", page_url(A): "up", page_url(B): "up"})
+    assert rollout.messages(70) == ["firing outage"]
+    rollout.vote_all({page_url(A): "down", page_url(B): "down"})
+    assert rollout.messages(90) == ["firing failover-blocked"]
+
+
 @pytest.mark.parametrize(
     ("www_addresses", "extra_addresses", "votes"),
     [

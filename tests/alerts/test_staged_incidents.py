@@ -864,9 +864,10 @@ def test_other_name_joins_a_bad_deploy_only_if_it_has_the_same_servers(server, i
     assert API in messages[-1]
 
 
-@pytest.mark.parametrize(("last_server", "incident_count"), [(IP_C, 1), (IP_D, 2)])
-@pytest.mark.parametrize("down_after_s", [0, 15])
-def test_name_that_failed_over_cleanly_joins_the_bad_deploy_of_its_servers(
+@pytest.mark.parametrize(
+    ("last_server", "down_after_s", "incident_count"), [(IP_C, 0, 1), (IP_D, 0, 2), (IP_C, 15, 2)]
+)
+def test_name_that_failed_over_cleanly_joins_a_quick_bad_deploy_of_its_servers(
     last_server, incident_count, down_after_s
 ):
     shop = make_balancer("shop.example.org", A, B, last_server, down_after_s=down_after_s)
@@ -899,10 +900,11 @@ def test_brief_failure_of_the_last_server_does_not_page_again():
     assert notifier.collect_incidents(20) == []
 
 
-def test_name_that_goes_down_later_for_the_same_servers_is_sent():
-    notifier = held_deploy(make_balancer(API, B, down_after_s=30))
+@pytest.mark.parametrize(("down_after_s", "incident_count"), [(20, 1), (30, 2)])
+def test_name_that_goes_down_later_for_the_same_servers_is_sent(down_after_s, incident_count):
+    notifier = held_deploy(make_balancer(API, B, down_after_s=down_after_s))
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
-    assert len(notifier.log.incidents) == 1
+    assert len(notifier.log.incidents) == incident_count
 
 
 def test_page_is_sent_again_only_once_and_does_not_hide_other_names():

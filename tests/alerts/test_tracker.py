@@ -87,11 +87,16 @@ def test_warning_sent_by_the_last_leader_does_not_suppress_a_page_without_a_lead
     assert kinds_sent_without_a_leader([outage], (warning,)) == [Kind.ALL_DOWN]
 
 
-@pytest.mark.parametrize(("name", "message_count"), [("www", 0), ("api", 1)])
-def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, message_count):
+@pytest.mark.parametrize(
+    ("name", "ended_wall", "message_count"), [("www", 0, 0), ("api", 0, 1), ("www", START.wall, 1)]
+)
+def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page_until_that_has_ended(
+    name, ended_wall, message_count
+):
     leader, _ = leader_with_unstored_page(ALL_DOWN)
     tracker = IncidentTracker("example", lambda: 1, START)
-    tracker.set_stored_incidents(leader.tracker.shared_log.incidents)
+    [page] = leader.tracker.shared_log.incidents
+    tracker.set_stored_incidents((replace(page, ended_wall=ended_wall),))
     key = AlertKey(Kind.FAILOVER_BLOCKED, name)
     alert = StatusAlert.new("critical", *key, "bad", "look")
     problems = {key: Problem(alert, key, continues=(AlertKey(Kind.ALL_DOWN, name),))}

@@ -381,16 +381,20 @@ class ControllerSim:
 
     def vote(self, agent: str, votes: Mapping[str, str] | str, **report_fields: object) -> None:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
-        report.
+        report. Its keys are addresses, or the URLs of single checks.
         """
         votes_by_host = self._votes_by_agent.setdefault(agent, {})
         monitors = self.status.monitors
         for monitor in monitors.monitors:
-            if isinstance(votes, str):
-                votes_by_host[monitor.host] = VOTE_BY_NAME[votes]
-            elif monitor.host in votes:
-                votes_by_host[monitor.host] = VOTE_BY_NAME[votes[monitor.host]]
-        vote_bytes = bytes(votes_by_host.get(m.host, UNKNOWN) for m in monitors.monitors)
+            if isinstance(votes, str) or monitor.host in votes:
+                vote = votes if isinstance(votes, str) else votes[monitor.host]
+                votes_by_host[monitor.host] = VOTE_BY_NAME[vote]
+                votes_by_host.pop(monitor.url, None)
+            elif votes and monitor.url in votes:
+                votes_by_host[monitor.url] = VOTE_BY_NAME[votes[monitor.url]]
+        vote_bytes = bytes(
+            votes_by_host.get(m.url, votes_by_host.get(m.host, UNKNOWN)) for m in monitors.monitors
+        )
         reasons_by_index = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
         report = Report(
             agent,
