@@ -21,20 +21,38 @@ ZONE_ERROR = AlertKey(Kind.ZONE_ERROR, "example.org")
 
 @pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.FAILOVER_BLOCKED])
 @pytest.mark.parametrize(
-    ("uptime_s", "failure_age_s", "is_sent"),
-    [(1, 30, True), (12, 30, True), (1, 5, False), (60, 30, False)],
+    ("uptime_s", "failure_age_s", "sent_after_s"),
+    [(1, 30, 5), (12, 30, 5), (29, 30, 5), (1, 88, 2), (1, 600, 0), (1, 5, None), (60, 30, None)],
 )
-def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failure_age_s, is_sent):
+def test_only_a_new_process_reports_an_old_failure_without_a_hold_down(
+    kind, uptime_s, failure_age_s, sent_after_s
+):
     tracker = IncidentTracker("example", lambda: 1, START)
-    now = START.advanced_by(uptime_s)
-    alert = StatusAlert.new("critical", kind, "www", "www is down", "look")
-    problems = {
-        AlertKey(kind, "www"): Problem(
-            alert, AlertKey(kind, "www"), failed_wall=now.wall - failure_age_s
-        )
-    }
-    tracker.update(problems, now, is_leader=True, can_send=True)
-    assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent
+    problems = failure_of("www", START.wall + uptime_s - failure_age_s, kind)
+    sent_times_s = []
+    for second in range(8):
+        now = START.advanced_by(uptime_s + second)
+        tracker.update(problems, now, is_leader=True, can_send=True)
+        sent_times_s += [second for _ in tracker.due(now, None)]
+    assert min(sent_times_s, default=None) == sent_after_s
+
+
+def failure_of(name, failed_wall, kind=Kind.ALL_DOWN):
+    alert = StatusAlert.new("critical", kind, name, f"{name} is down", "look")
+    return {alert.key: Problem(alert, alert.key, failed_wall=failed_wall)}
+
+
+@pytest.mark.parametrize("was_hold_down_stored", [False, True])
+def test_old_failures_that_a_new_process_finds_in_turn_are_one_incident(was_hold_down_stored):
+    tracker = IncidentTracker("example", lambda: 1, START)
+    problems = {}
+    for second, name in enumerate(["a", "a", "b", "b", "c", "c", "c"], 10):
+        problems |= failure_of(name, START.wall - 30)
+        if was_hold_down_stored:
+            tracker.hold_down.complete(AlertKey(Kind.ALL_DOWN, name), "critical", START.mono)
+        tracker.update(problems, START.advanced_by(second), is_leader=True, can_send=True)
+    [incident] = tracker.cluster.incidents
+    assert [alert.subject for alert in incident.problems] == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize("has_lasting_leader", [True, False])

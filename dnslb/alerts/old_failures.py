@@ -1,0 +1,60 @@
+"""Lets a new process page soon for the failures that its predecessors did not report. No I/O.
+
+Such an *old failure* needs no hold-down, or repeated restarts could hide it. But the first checks
+find the names of one outage seconds apart, so each waits briefly, and they open one incident.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S
+from dnslb.alerts.ownership import GUARANTEE_KINDS
+from dnslb.alerts.problems import Problem
+from dnslb.api.alert_key import AlertKey
+from dnslb.model.current_time import Now
+from dnslb.model.state.notified_incidents import Incident
+
+OLD_FAILURE_S = 25.0
+"""After this long, earlier processes have had the time to report a failure."""
+NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
+"""After this long, a process that found no lasting leader has completed a hold-down itself."""
+GATHER_S = 5.0
+"""How long an old failure waits for others."""
+OVERDUE_S = 90.0
+"""A failure of this age does not wait, because each of its processes may end within `GATHER_S`."""
+
+
+class OldFailures:
+    """The old failures of the process that started at ``started_mono``."""
+
+    def __init__(self, started_mono: float) -> None:
+        self._started_mono = started_mono
+        self._updated_mono = started_mono
+        self._due_mono_by_key: dict[AlertKey, float] = {}
+
+    def find(
+        self, problems: Mapping[AlertKey, Problem], incidents: Iterable[Incident], now: Now
+    ) -> list[AlertKey]:
+        """Return the problems that skip their hold-down. Call this with each update."""
+        self._updated_mono = now.mono
+        if now.mono - self._started_mono >= NEW_PROCESS_S:
+            return []
+        alerts = (alert for incident in incidents for alert in incident.problems)
+        pages = (alert for alert in alerts if alert.severity == "critical")
+        reported_names = {alert.subject for alert in pages if alert.kind in GUARANTEE_KINDS}
+        keys = []
+        for key, problem in problems.items():
+            is_guaranteed = problem.severity == "critical" and key.kind in GUARANTEE_KINDS
+            age_s = now.wall - problem.failed_wall
+            is_old = OLD_FAILURE_S <= age_s < math.inf
+            if is_guaranteed and is_old and key.subject not in reported_names:
+                wait_s = min(GATHER_S, OVERDUE_S - age_s)
+                self._due_mono_by_key.setdefault(key, now.mono + wait_s)
+                keys.append(key)
+        return keys
+
+    def remaining_s(self, key: AlertKey) -> float:
+        """Return how much longer a problem waits for others, as of the last `find`."""
+        return max(self._due_mono_by_key.get(key, -math.inf) - self._updated_mono, 0.0)
