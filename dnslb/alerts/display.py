@@ -65,9 +65,12 @@ def to_unsent(alert: StatusAlert) -> UnsentAlert:
 
 
 def stored_unsent_alerts(
-    incident: Incident, unsent: Iterable[UnsentAlert], known: Sequence[StatusAlert]
+    incident: Incident, unsent: Iterable[UnsentAlert], known: Sequence[StatusAlert], origin: str
 ) -> Iterator[StatusAlert]:
-    """Yield the root causes that an earlier sender could not deliver, except ``known`` ones."""
+    """Yield the root causes that another sender could not deliver, except ``known`` ones.
+
+    ``origin`` completes the sentence "It was raised ...".
+    """
     known_keys = {alert.key for alert in known}
     known_keys.update(AlertKey(alert.kind, shown_subject(alert)) for alert in known)
     for kind, subject, severity, shown, is_only_held in unsent:
@@ -76,7 +79,7 @@ def stored_unsent_alerts(
             alert = stored_alert(incident)._replace(
                 severity=severity, kind=kind, subject=subject, facts=facts
             )
-            sentence = f"{label_of(alert)} was raised before a restart or leader change"
+            sentence = f"{label_of(alert)} was raised {origin}"
             yield alert._replace(sentence=sentence)
 
 

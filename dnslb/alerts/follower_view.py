@@ -24,8 +24,13 @@ def alerts_to_report(own: Sequence[StatusAlert], relayed: RelayedAlerts) -> list
     An outage only sums up other alerts, and the leader knows more about it.
     """
     own_keys = {alert.key for alert in own if alert.kind != Kind.OUTAGE}
-    extras = [a for a in relayed.alerts if a.key not in own_keys and not is_unstable_server(a)]
+    extras = [a for a in relayed.alerts if a.key not in own_keys and not _is_only_shown(a)]
     return _combine(own, extras)
+
+
+def _is_only_shown(relayed: StatusAlert) -> bool:
+    """Return whether a follower would take a relayed alert for its own, if it reported it."""
+    return is_unstable_server(relayed) or relayed.kind == Kind.NOTIFY_FAILED
 
 
 def is_unstable_server(alert: StatusAlert) -> bool:

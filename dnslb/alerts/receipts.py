@@ -12,6 +12,8 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from dnslb.model.state.notified_incidents import Incident
 
 
@@ -31,6 +33,8 @@ class _Receipt(NamedTuple):
     """How many of the incident's unsent changes the receiver has accepted."""
     sent_wall: float = 0.0
     """When it accepted its latest firing message."""
+    is_skipped: bool = False
+    """Whether that message was not sent, because its severity is too low for the receiver."""
 
 
 @dataclass(slots=True)
@@ -49,15 +53,24 @@ class Receipts:
         unsent = incident.unsent - receipt.change_count
         return replace(incident, unsent=unsent, sent_wall=receipt.sent_wall)
 
-    def record_firing(self, receiver_id: int, sent: Incident, unsent: int, now_wall: float) -> None:
+    def record_firing(
+        self, receiver_id: int, sent: Incident, unsent: int, now_wall: float, *, is_skipped: bool
+    ) -> None:
         """Record a firing message about ``sent``, which has ``unsent`` changes by now."""
         change_count = self.firing.get(receiver_id, _Receipt()).change_count + sent.unsent
-        self.firing[receiver_id] = _Receipt(min(change_count, unsent), now_wall)
+        self.firing[receiver_id] = _Receipt(min(change_count, unsent), now_wall, is_skipped)
 
     def settle(self, incident: Incident, receiver_ids: AbstractSet[int]) -> Incident:
         """Move what every receiver has accepted from the receipts to the returned incident."""
-        if not receiver_ids <= self.firing.keys():
-            return incident
+        if receiver_ids <= self.firing.keys():
+            incident = self._without_accepted_changes(incident, receiver_ids)
+        change_counts = (one.change_count for one in self.firing.values() if not one.is_skipped)
+        is_partly_sent = 0 < incident.unsent <= max(change_counts, default=0)
+        return replace(incident, is_partly_sent=True if is_partly_sent else UNSET)
+
+    def _without_accepted_changes(
+        self, incident: Incident, receiver_ids: AbstractSet[int]
+    ) -> Incident:
         receipts = {receiver_id: self.firing[receiver_id] for receiver_id in receiver_ids}
         slowest = min(receipts.values())
         self.firing = {

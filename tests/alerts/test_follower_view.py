@@ -87,3 +87,13 @@ def test_own_and_relayed_alerts_do_not_clear_each_other():
     registry.put("warning", Kind.UNSTABLE, IMG_1, UNSTABLE.sentence, UNSTABLE.next)
     registry.set_relayed(RelayedAlerts())
     assert registry.without_local_alerts(registry.merge_into(status).attention) == [UNSTABLE]
+
+
+def test_leaders_failure_to_notify_is_shown_but_not_sent_again():
+    failure = StatusAlert.new("warning", Kind.NOTIFY_FAILED, "receiver 1, mail", "refused", "look")
+    leader = ActiveAlerts(lambda: 0.0, lambda: None)
+    leader.put(failure.severity, Kind.NOTIFY_FAILED, failure.subject, "refused", "look")
+    relayed = leader.without_local_alerts(leader.merge_into(status_after()).attention)
+    status = follow(status_after(), *relayed)
+    assert roots(status) == {("warning", failure.subject)}
+    assert problems_by_key(status.with_own_alerts()) == {}
