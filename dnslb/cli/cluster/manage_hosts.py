@@ -29,7 +29,7 @@ from dnslb.cli.cluster.host_config import (
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
-from dnslb.cli.cluster.loopback_providers import loopback_provider_warnings
+from dnslb.cli.cluster.loopback_settings import loopback_warnings
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.config.host_requirements import Requirement, host_requirements
 from dnslb.config.syntax.toml_values import toml_value
@@ -247,7 +247,7 @@ class _HostFileBuilder:
         path = Path(self._cluster.settings)
         config = validate_shared_config(path, member_settings, self._cluster.members)
         self._requirements = host_requirements(config)
-        self._warnings = [*loopback_provider_warnings(config, self._cluster.members.values())]
+        self._warnings = [*loopback_warnings(config, self._cluster.members.values())]
         override_settings(self._text, member_settings)
 
     def create_host_files(self, host_ids: Sequence[str]) -> None:

@@ -577,6 +577,58 @@ def test_provider_on_loopback_gets_a_warning_if_the_members_are_on_several_hosts
     assert f"Warning: {warning}" in output if warning else "Warning" not in output
 
 
+REMOTE_PROVIDER = POWERDNS_CONFIG + 'powerdns-url = "https://192.0.2.53"\n'
+
+
+@pytest.mark.parametrize(
+    ("lines", "warning"),
+    [
+        ('verify-servers = "127.0.0.1"', "verify-servers points to 127.0.0.1"),
+        ('verify-servers = ["192.0.2.53", "[::1]:5353"]', "verify-servers points to ::1"),
+        ('anchors = ["tcp://127.0.0.1:22"]', "anchors points to 127.0.0.1"),
+        ('agents = ["a", "b"]\netcd = "http://localhost:2379"', "etcd points to localhost"),
+        (
+            '[notify]\nto = ["mailto://LocalHost?from=a@example.org&to=s3cret@example.org"]',
+            "receiver 1 (mail) points to localhost",
+        ),
+        (
+            '[notify]\nto = ["mailtos://a:s3cret@example.org?smtp=127.0.0.1"]',
+            "receiver 1 (mail) points to 127.0.0.1",
+        ),
+        ('[notify]\nto = ["mailtos://a:s3cret@localhost?smtp=mail.example.org"]', ""),
+        ('[notify]\nwebhook = "http://127.0.0.1:9093/s3cret"', "webhook points to 127.0.0.1"),
+        ('[notify]\nheartbeat = "http://[::1]/s3cret"', "heartbeat points to ::1"),
+        (
+            '"api.example.org" = [{ address = "192.0.2.1", monitor = "tcp://127.0.0.1:81" }]',
+            "a health check of api.example.org points to 127.0.0.1",
+        ),
+        ("", ""),
+    ],
+)
+def test_any_other_setting_on_loopback_gets_one_warning(
+    workdir: Path, capsys: Capture, lines: str, warning: str
+) -> None:
+    (workdir / "api.key").write_text("not-a-real-key")
+    names = '[lb]\n"www.example.org" = ["192.0.2.1"]'
+    parts = (names, lines) if lines.startswith(('"', "[")) else (lines, names)
+    (workdir / "dnslb.toml").write_text(REMOTE_PROVIDER + "\n".join(parts))
+    run_cluster_command("new", "a=192.0.2.1", "b=192.0.2.2", "-cfg", "dnslb.toml")
+    output = capsys.readouterr().out
+    warnings = [line.partition(", so ")[0] for line in output.splitlines() if "Warning" in line]
+    assert warnings == ([f"Warning: {warning}"] if warning else [])
+    assert "s3cret" not in output
+
+
+def test_octodns_argument_on_loopback_gets_a_warning(workdir: Path, capsys: Capture) -> None:
+    (workdir / "dnslb.toml").write_text(
+        'provider = "octodns"\nowner-id = "example"\n'
+        'octodns-class = "octodns_powerdns.PowerDnsProvider"\n'
+        '[octodns]\nhost = "127.0.0.1"\napi_key = "[s3cret"\n'
+    )
+    run_cluster_command("new", "a=192.0.2.1", "b=192.0.2.2", "-cfg", "dnslb.toml")
+    assert "the octoDNS argument host points to 127.0.0.1" in capsys.readouterr().out
+
+
 def test_renew_puts_the_corrected_provider_into_the_host_files(
     workdir: Path, capsys: Capture
 ) -> None:
