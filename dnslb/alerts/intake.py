@@ -11,7 +11,7 @@ alert of their own. A page for repeated outages therefore judges such a name by 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 
 from dnslb.alerts.group import DOWN_NAME_KINDS, AlertGroup
@@ -40,6 +40,11 @@ class Intake:
             return True
         reported_stage = self._stage_by_name.get(problem.failing_name, -1)
         return reported_stage >= _stage(problem.root, problem.severity) or self.is_open_to(problem)
+
+    def confirmed_names(self, problems: Iterable[Problem]) -> set[str]:
+        """Return the names that it has just paged for as unknown, and that turn out to fail."""
+        names = self._group.unknown_names
+        return {p.name for p in problems if p.name in names and self.is_open_to(p)}
 
     def may_worsen(self, problem: Problem) -> bool:
         """Return whether a name's outage may make the page ring again, instead of opening one."""

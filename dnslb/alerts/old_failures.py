@@ -2,6 +2,9 @@
 
 Such an *old failure* needs no hold-down, or repeated restarts could hide it. But the first checks
 find the names of one outage seconds apart, so each waits briefly, and they open one incident.
+
+A stored held withdrawal fires from the start, 10 s before the watchdog reports the other names that
+were last seen down. It waits for those too.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from dnslb.alerts.hold_down import CRITICAL_DELAY_S
 from dnslb.alerts.ownership import GUARANTEE_KINDS
 from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 
@@ -53,6 +57,8 @@ class OldFailures:
                 wait_s = min(GATHER_S, OVERDUE_S - age_s)
                 self._due_mono_by_key.setdefault(key, now.mono + wait_s)
                 keys.append(key)
+            elif key.kind == Kind.HELD_WITHDRAWAL and age_s == math.inf:
+                self._due_mono_by_key.setdefault(key, now.mono + CRITICAL_DELAY_S + GATHER_S)
         return keys
 
     def remaining_s(self, key: AlertKey) -> float:

@@ -174,3 +174,14 @@ def test_broken_website_does_not_hide_repeated_outages_that_began_with_it():
     go_down_briefly(hoster, NEW, times=1)
     hoster.break_old_website().collect_incidents(60)
     assert go_down_briefly(hoster, NEW, times=2) == [f"firing repeated outages ({NEW})"]
+
+
+@pytest.mark.parametrize(("delay_s", "incident_count"), [(5, 1), (30, 2)])
+def test_outage_worsens_a_recent_page_about_the_unknown_health_of_its_name(delay_s, incident_count):
+    hoster = Hoster(website(OLD, A, B), website(NEW, A, IP_C))
+    hoster.sim.vote_all("unknown")
+    assert hoster.collect_incidents(70)[-1].startswith("firing failover blocked")
+    hoster.collect_incidents(delay_s)
+    hoster.sim.vote_all("down")
+    assert hoster.collect_incidents(15) == [f"firing outage ({NEW} and {OLD})"]
+    assert sum(one.severity == "critical" for one in hoster.log.incidents) == incident_count

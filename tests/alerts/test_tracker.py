@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 import pytest
@@ -53,6 +54,18 @@ def test_old_failures_that_a_new_process_finds_in_turn_are_one_incident(was_hold
         tracker.update(problems, START.advanced_by(second), is_leader=True, can_send=True)
     [incident] = tracker.cluster.incidents
     assert [alert.subject for alert in incident.problems] == ["a", "b", "c"]
+
+
+def test_withdrawal_that_was_held_before_a_start_waits_for_the_blocked_failovers():
+    tracker = IncidentTracker("example", lambda: 1, START)
+    problems = failure_of("www A", -math.inf, Kind.HELD_WITHDRAWAL)
+    for second in range(1, 17):
+        assert tracker.cluster.incidents == ()
+        if second == 12:
+            problems |= failure_of("api", -math.inf, Kind.FAILOVER_BLOCKED)
+        tracker.update(problems, START.advanced_by(second), is_leader=True, can_send=True)
+    [incident] = tracker.cluster.incidents
+    assert len(incident.problems) == 2
 
 
 @pytest.mark.parametrize("has_lasting_leader", [True, False])
