@@ -9,7 +9,7 @@ import pytest
 from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.recovery import RESOLVE_S
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.alerts.test_staged_incidents import NotifyingController
+from tests.alerts.notifying_controller import NotifyingController
 from tests.decide.controller_sim import make_balancer, make_endpoint
 
 OLD, NEW = "old.example.org", "new.example.org"

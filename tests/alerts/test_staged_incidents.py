@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
@@ -15,66 +14,15 @@ from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.alerting.log_resolution import still_true_reason
-from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.failover_detector import FailoverDetector
-from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverBatch
+from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
+from tests.alerts.notifying_controller import NotifyingController
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
-
-
-class NotifyingController:
-    """A healthy installation whose messages are collected once a second."""
-
-    def __init__(self, *balancers, zones=("example.org",), **options) -> None:
-        self.sim = sim = ControllerSim(settings(*balancers, **options), zones).start()
-        sim.vote_all("up")
-        sim.wait(70)
-        self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
-        self.failover_detector = FailoverDetector()
-        self.failover_batch = FailoverBatch(is_for_program=True)
-        self.failover_payloads = []
-
-    def collect_incidents(self, seconds, should_deliver=True):
-        """Return the state and title of each incident's message within ``seconds``."""
-        sim, messages = self.sim, []
-        for second in range(round(seconds)):
-            if second % 30 == 0:
-                sim.vote_all({})
-            sim.wait(1)
-            messages += self.sample(should_deliver)
-        return messages
-
-    def sample(self, should_deliver=True):
-        """Update the incidents once, and return the state and title of each due message."""
-        sim = self.sim
-        alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
-        status = replace(sim.status, attention=tuple(alerts))
-        is_unknown = partial(unresolved_reason, status)
-        self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
-        notifications = list(self.log.due_messages(sim.now)) if should_deliver else []
-        for notification in notifications:
-            self.log.record_delivery(notification, sim.now)
-        return [f"{message.state} {message.incident.title}" for message in notifications]
-
-    def watch(self, seconds):
-        """Return the summary of each message about failovers within ``seconds``."""
-        messages = []
-        self.sim.vote_all({})
-        for _ in range(round(seconds)):
-            detector = self.failover_detector
-            for failover in detector.observe(self.sim.status) + detector.poll(self.sim.now):
-                self.failover_batch.add(failover)
-            self.sim.wait(1)
-            if notification := self.failover_batch.due_message(self.sim.now, self.sim.status, ()):
-                self.failover_payloads.append(build_payload(notification, "one", 0.0))
-                messages.append(self.failover_payloads[-1]["summary"])
-                self.failover_batch.finish_message(self.sim.now)
-        return messages
 
 
 def site_endpoint(site, address):
