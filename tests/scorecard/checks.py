@@ -7,6 +7,7 @@ import math
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 
 import trio
@@ -14,13 +15,18 @@ import trio
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.cname import check_any_address
+from dnslb.sources.prober.checks.web.codec import CheckResponse
+from dnslb.sources.prober.checks.web.http import evaluate_response, first_target
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, delayed_error_result
 from tests.generated.io_doubles import FakeCheckBackend, _FakeCheck
+from tests.scorecard.limiters import LIMITERS, Limiter
+from tests.scorecard.request_log import RequestLog
 from tests.scorecard.traffic import Traffic
 from tests.scorecard.world import UNREACHABLE_STATES, World
 
 SYN_RETRIES_S = (1, 3, 7, 15)
 """When Linux repeats a connection attempt that got no response."""
+_REJECTION_S = 0.01
 _REFUSED = delayed_error_result(errno.ECONNREFUSED)
 _DELAY_AND_RESULT_BY_STATE = {
     "up": (0.04, PASS_RESULT),
@@ -38,11 +44,25 @@ class CheckedServers:
 
     event_at: float
     traffic: Traffic | None
+    limiter_name: str = ""
     world: World = field(default_factory=World)
     is_cut_off: bool = False
+    requests: RequestLog = field(default_factory=RequestLog)
+    _limiters_by_route: dict[tuple[str, str], Limiter] = field(default_factory=dict, init=False)
+    """The limiter of each member and address. It outlasts a restart of the member."""
 
     def state(self, address: str, label: str) -> str:
         return "silent" if self.is_cut_off else self.world.state(address, label)
+
+    def receive(self, member: str, address: str, at: float) -> int | None:
+        """Count an HTTP request, and return the status with which a limiter rejects it, if any."""
+        self.requests.add(member, address, at)
+        if not self.limiter_name:
+            return None
+        limiter = self._limiters_by_route.setdefault(
+            (member, address), LIMITERS[self.limiter_name]()
+        )
+        return None if limiter.admits(at) else limiter.status
 
 
 @dataclass(eq=False, kw_only=True)
@@ -106,7 +126,10 @@ class ModelledChecks(FakeCheckBackend):
         if state not in UNREACHABLE_STATES and monitor.protocol == "tcp":
             state = "up"
         elif state not in UNREACHABLE_STATES:
-            request.is_connected = True
+            if status := self._send(request, at):
+                request.result, request.due_at = _http_result(monitor, status), at + _REJECTION_S
+                self._update_idle_connection(request, "error")
+                return
             if servers.traffic is not None and at >= servers.event_at:
                 elapsed_s = at - servers.event_at
                 done_at = servers.traffic.serve_check(monitor.host, request.label, elapsed_s)
@@ -115,6 +138,17 @@ class ModelledChecks(FakeCheckBackend):
         request.due_at = at + delay_s if done_at is None else servers.event_at + done_at
         if monitor.protocol != "tcp":
             self._update_idle_connection(request, state)
+            if state == "up" and servers.limiter_name:
+                # dnslb may need the usual status to recognize a limiter's.
+                request.result = _http_result(monitor, HTTPStatus.OK.value)
+
+    def _send(self, request: _Request, at: float) -> int | None:
+        """Connect and send an HTTP request once. Return the status of a limiter that rejects it."""
+        was_sent, request.is_connected = request.is_connected, True
+        has_timed_out = at > request.started_at + request.monitor.timeout_s
+        if was_sent or has_timed_out:
+            return None
+        return self._servers.receive(self._agent, request.monitor.host, at)
 
     def _update_idle_connection(self, request: _Request, state: str) -> None:
         if state == "up" and request.monitor.hold:
@@ -128,7 +162,18 @@ class ModelledChecks(FakeCheckBackend):
         if request.is_connected:
             self._respond(request, now)
         elif now <= retries[-1]:
-            self._respond(request, next(at for at in retries if at >= now))
+            retry_at = next(at for at in retries if at >= now)
+            if self._servers.limiter_name:
+                self._nursery.start_soon(self._retry_connection, request, retry_at)
+            else:
+                self._respond(request, retry_at)
+
+    async def _retry_connection(self, request: _Request, at: float) -> None:
+        """Wait for TCP's retry, because a limiter needs its requests in the order of arrival."""
+        await trio.sleep_until(at)
+        if request.result is None and not request.is_cancelled:
+            self._respond(request, at)
+            self._wake()
 
     async def _check_cname_target(self, check: _TargetCheck, monitor: Monitor) -> None:
         """Resolve a target and choose among its addresses, both with the product's own code."""
@@ -154,6 +199,13 @@ class ModelledChecks(FakeCheckBackend):
                 return request.result
             await self._next_change.wait()
             self._resume(request)
+
+
+def _http_result(monitor: Monitor, status: int) -> CheckResult:
+    """Return what the product's own code makes of a response with this status."""
+    ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
+    response = CheckResponse(status, is_expected=any(low <= status <= high for low, high in ranges))
+    return evaluate_response(monitor, first_target(monitor), response, ())
 
 
 def _label(name: str) -> str:

@@ -22,10 +22,16 @@ class Event(NamedTuple):
     """The clients' requests, as a share of the capacity of all servers."""
     load_s: float = 0
     """How long clients send those requests."""
+    calm_s: float = 0
+    """How long an event lasts in which nothing happens."""
 
     @property
     def duration_s(self) -> float:
-        return max([self.load_s, *(change.at for change in self.changes)])
+        return max([self.load_s, self.calm_s, *(change.at for change in self.changes)])
+
+
+CALM = Event([], cause_count=0, calm_s=120)
+"""Nothing fails, so dnslb has no reason to change DNS or to notify."""
 
 
 def _fail(

@@ -139,3 +139,25 @@ def test_brief_withdrawal_does_not_restart_the_time():
 
 def test_foreign_address_is_wrong_even_in_an_outage():
     assert "wrong-answer" in judge(observe("two/ipv4/1/shared-120", ["203.0.113.9"], until=59))
+
+
+@pytest.mark.parametrize(
+    ("incidents", "faults"),
+    [
+        ([], ()),
+        (["warning"], ("several-incidents",)),
+        (["critical"], ("needless-page", "several-incidents", "several-pages")),
+    ],
+)
+def test_nothing_is_reported_if_nothing_fails(incidents, faults):
+    assert judge(observe("two/ipv4/1/calm/ban", incidents=incidents)) == faults
+
+
+@pytest.mark.parametrize("since", [-20, 20], ids=["first start", "later"])
+def test_dns_must_not_change_if_nothing_fails(since):
+    assert judge(observe("two/ipv4/1/calm/ban", [WEB2], since)) == ("needless-change",)
+    assert not judge(observe("two/ipv4/1/calm/ban", [WEB1, WEB2], since))
+
+
+def test_limiter_does_not_excuse_a_missed_failover():
+    assert judge(observe("two/ipv4/1/502/window")) == ("missed-page", "wrong-answer")

@@ -12,6 +12,7 @@ import pytest
 
 from tests.scorecard.case import OPTIONS, parse_case
 from tests.scorecard.causes import CAUSES
+from tests.scorecard.limiters import LIMITERS
 from tests.scorecard.mutations import MUTATIONS
 from tests.scorecard.pairs import LOAD_AXES, PLAIN_AXES, missing_pairs
 from tests.scorecard.record import RECORD_PATH, Score, read_record, write_record
@@ -31,6 +32,10 @@ PAST_BUGS = [
     "three/ipv4/3/shared-120/website-down",
     "three/dual/3/ipv4-of-all/website-down",
     "standby/ipv4/3/one-page-everywhere/website-just-ended",
+    "two/ipv4/60/calm/bucket-503",
+    "two/ipv4/12/502/window",
+    "two/ipv4/12/502/ban",
+    "two/ipv4/12/502/restart/bucket-429",
 ]
 EVENTS_OF_EACH_BACKGROUND = [
     "crash",
@@ -99,7 +104,7 @@ def test_named_cases_are_recorded():
 
 
 def test_record_has_every_applicable_pair_of_values():
-    cases = [case for case in RECORD if not case.background_name]
+    cases = [case for case in RECORD if not (case.background_name or case.limiter)]
     assert not missing_pairs([case for case in cases if not case.application], PLAIN_AXES)
     assert not missing_pairs([case for case in cases if case.application], LOAD_AXES)
 
@@ -116,6 +121,24 @@ def test_backgrounds_meet_many_names_a_cluster_and_an_interruption(is_lasting):
     assert 60 in {case.size for case in cases}
     assert "raft" in {case.election for case in cases}
     assert {"restart", "leader-lost"} <= {case.interruption for case in cases}
+
+
+@pytest.mark.parametrize("event", ["calm", "502"])
+def test_every_limiter_meets_few_and_many_names_and_a_restart(event):
+    cases = [case for case in RECORD if case.limiter and case.event_name == event]
+    assert set(itertools.product(LIMITERS, (1, 12, 60))) <= {(c.limiter, c.size) for c in cases}
+    assert {case.limiter for case in cases if case.interruption == "restart"} == set(LIMITERS)
+    assert "raft" in {case.election for case in cases}
+
+
+def test_every_limiter_meets_an_outage():
+    assert set(LIMITERS) <= {case.limiter for case in RECORD if case.event_name == "shared-120"}
+
+
+def test_every_application_meets_a_stall_and_an_overload():
+    applications = filter(None, OPTIONS["application"])
+    required = set(itertools.product(applications, ("stall-75", "overload-110")))
+    assert not required - {(case.application, case.event_name) for case in RECORD}
 
 
 def test_missing_pair_is_found():
@@ -159,6 +182,7 @@ def test_new_fault_or_clearly_higher_share_is_worse(faults, percent, is_worse, c
         ("two/ipv4/2/crash/website-down", "a background needs 3 names"),
         ("two/mixed/3/crash/ipv6-down", "needs IPv6 on the last server"),
         ("two/ipv4/3/stall-63/php/drained", "cannot leave out a background"),
+        ("cname/ipv4/3/crash/url/ban", "no model of a limiter"),
     ],
 )
 def test_invalid_name_of_a_case_is_explained(name, error):

@@ -35,6 +35,7 @@ APPLICATIONS = {
     "php": Application(workers=5, page_s=0.7, wait_s_max=60),
     "fast": Application(workers=5, page_s=0.1, wait_s_max=10),
     "shedding": Application(workers=1, page_s=0.5, wait_s_max=2.5),
+    "php-20": Application(workers=20, page_s=0.7, wait_s_max=60),
 }
 
 
