@@ -129,6 +129,26 @@ async def test_follower_sends_a_page_that_has_worsened(autojump_clock):
     assert received(follower) == [PAGE]
 
 
+async def test_follower_sends_a_page_that_began_before_the_leader_had_lasted(autojump_clock):
+    store = FakeStore()
+    async with (
+        running_notifier(store, FakeStore(), config=BOTH) as leader,
+        running_follower(store) as follower,
+    ):
+        set_broken(leader, True)
+        leader.status.set(replace(leader.status.value, has_lasting_leader=False))
+        leader.fire(ALL_DOWN_KEY)
+        await trio.sleep(10)
+        leader.status.set(replace(leader.status.value, has_lasting_leader=True))
+        await trio.sleep(48)
+        assert received(follower) == [PAGE]
+        set_broken(leader, False)
+        await trio.sleep(20)
+        leader.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(100)
+    assert received(follower) == received(leader) == [PAGE, RESOLUTION]
+
+
 async def test_follower_retries_and_logs_its_failure_once_without_an_alert(autojump_clock, caplog):
     async with outage() as (_, follower, _):
         set_broken(follower, True, ["pager"])
