@@ -164,7 +164,7 @@ def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
     elif isinstance(value, str) and value.startswith((FILE_PREFIX, ENV)):
         prefix, colon, reference = value.partition(":")
         yield reference, prefix + colon
-    elif isinstance(value, str) and key in _FILE_SETTING_KEYS:
+    elif isinstance(value, str) and value and key in _FILE_SETTING_KEYS:  # ca = "" has no file.
         yield value, ""
 
 

@@ -12,7 +12,7 @@ import trio
 import trustme
 
 from dnslb.cli.cluster import host_file, join, manage_hosts, single_instance_zone_handover
-from dnslb.cli.cluster.host_config import override_settings
+from dnslb.cli.cluster.host_config import override_settings, read_shared_config
 from dnslb.config.load import load_config
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
@@ -646,3 +646,11 @@ def test_url_after_the_file_prefix_is_not_quoted(workdir: Path, capsys: Capture)
     error = capsys.readouterr().err
     assert "found a URL" in error
     assert "s3cret" not in error
+
+
+def test_default_ca_is_copied_and_an_empty_ca_is_kept(tmp_path: Path) -> None:
+    (ca_file := tmp_path / "internal.pem").write_text("certificate")
+    (path := tmp_path / "shared.toml").write_text(f'ca = "{ca_file}"\n[lb.www]\nca = ""\n')
+    text, secrets = read_shared_config(path)
+    assert text == 'ca = "/etc/dnslb/secrets/internal.pem"\n[lb.www]\nca = ""\n'
+    assert secrets == {"internal.pem": b"certificate"}
