@@ -53,6 +53,8 @@ from dnslb.model.checks.service_protocols import (
 
 T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
+CA_CHECK_KINDS = frozenset({*HTTP_PROTOCOLS, "tls"})
+"""The checks that may verify a certificate. An http check does after a redirect."""
 _STATUS_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
 
 
@@ -175,9 +177,9 @@ class LbOptions:
         """Return the values of the keys common to all checks, and of these groups of keys."""
         return cast("MonitorFields", self.fields(CheckKeys, *groups))
 
-    def build_policy(self, defaults: Mapping[str, object]) -> Policy:
+    def build_policy(self) -> Policy:
         """Build the load balancer's policy, or raise `InvalidValue`."""
-        settings: dict[str, Any] = {**defaults, **self.fields(PolicyKeys)}
+        settings = self.fields(PolicyKeys)
         fallback: tuple[str, ...] = settings.pop("fallback", ())
         return Policy(
             **settings,
@@ -244,6 +246,9 @@ class OptionReader:
         is_cacheable = isinstance(raw_value, str | int | float) and flag.key not in LOGIN_KEYS
         if is_cacheable and (flag, type(raw_value), raw_value) in self._parse_cache:
             options.values[flag] = self._parse_cache[flag, type(raw_value), raw_value]
+            return
+        if flag is RequestKeys.ca and raw_value == "":
+            options.values[flag] = None  # The system's CAs, even if the file has a default.
             return
         if flag is HttpCheckKeys.expect and type(raw_value) is int:
             status_code = raw_value if 100 <= raw_value <= 599 else 200
@@ -316,7 +321,7 @@ class OptionReader:
         check_kinds = {e.monitor.kind for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"
-        tls_requirement = check_kinds & {*HTTP_PROTOCOLS, "tls"}, " without an HTTP or tls:// check"
+        tls_requirement = check_kinds & CA_CHECK_KINDS, " without an HTTP or tls:// check"
         requirements_by_owner: dict[object, tuple[Collection[object], str]] = {
             HttpCheckKeys: http_requirement,
             RequestKeys: http_requirement,

@@ -266,7 +266,7 @@ class RequestKeys:
     ca = LbKey(
         "ca",
         PATH,
-        "CA certificate (PEM) for verifying the endpoints",
+        'CA certificate (PEM) for verifying the endpoints; `""` means the system trust store',
         "the system trust store",
         cname=Cname.APPLIES,
     )
@@ -611,7 +611,10 @@ LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_KEY_GROUPS))
 FROM = "endpoints-from"
 ALL_LB_KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""
-DEFAULT_KEYS = {flag.key: flag for flag in (PolicyKeys.ttl, PolicyKeys.proxied)}
+DEFAULT_KEYS = {
+    key: LB_KEYS[key]
+    for key in ("ttl", "proxied", "ca", "path", "down-after", "up-after", "failback")
+}
 """Load balancer keys whose default can be set at the top level of the file.
 
 They have no flag or environment variable, because an unrelated variable such as ``TTL`` must not
