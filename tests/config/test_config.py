@@ -557,7 +557,7 @@ class TestFile:
         self, loader: ConfigLoader
     ) -> None:
         toml = """
-            down-after = 5
+            rise = 5
             window = 60
             [lb]
             up-after = 5
@@ -569,7 +569,8 @@ class TestFile:
         assert hints == [
             'this key belongs in a table [lb."NAME"]',
             "this key belongs in [guard]",
-            'this key belongs in a table [lb."NAME"]',
+            'this key belongs in a table [lb."NAME"] or, as the default for all names, above the '
+            "first table",
             "this key belongs in an endpoint, such as { monitor = URL, ... }",
             "this key belongs in [notify]",
         ]

@@ -6,6 +6,7 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import replace
 
 from dnslb.config.syntax.errors import describe_value
+from dnslb.config.tables.endpoint_advice import reject_url_as_address
 from dnslb.config.tables.table_keys import LB_KEYS, Cname
 from dnslb.discovery.kubernetes.source_url import K8S
 from dnslb.errors import InvalidValue
@@ -59,6 +60,7 @@ def read_endpoint(
             f'"https://a.cdn.example/"; {describe_value(raw_endpoint)}'
         )
     if isinstance(raw_endpoint, dict):
+        reject_url_as_address(raw_endpoint)
         if "address" in raw_endpoint:
             raise InvalidValue(
                 'address cannot be used with record = "CNAME"; set target to a host name instead'

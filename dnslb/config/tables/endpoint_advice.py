@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import TCP_PORT_BY_SCHEME
 from dnslb.model.checks.monitor import HTTP_PORTS
 from dnslb.model.names import is_ip_address
@@ -19,6 +20,8 @@ _PORT_RE = re.compile(r"[0-9]{1,5}")
 _PLAIN_URL_RE = re.compile(
     rf"(?P<scheme>\w+)://[\w.-]+(:(?P<port>{_PORT_RE.pattern}))?(?P<path>{_PATH_RE.pattern})?"
 )
+_PLAIN_VALUE_RE = re.compile(rf"(\w+://)?[\w.:{{}}\[\]-]{{1,80}}({_PATH_RE.pattern})?", re.ASCII)
+"""Matches a name, an address, or a URL without a login or query."""
 _PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
 _SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
 SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
@@ -32,6 +35,38 @@ def first_host(*values: object) -> str | None:
             if isinstance(text, str) and (_REFERENCE_RE.fullmatch(text) or is_ip_address(text)):
                 return text
     return None
+
+
+def entry_text(entry: object) -> str:
+    """Return an endpoint as TOML; "" unless all its values are plain enough to be repeated."""
+    if isinstance(entry, str):
+        return f'"{entry}"' if _PLAIN_VALUE_RE.fullmatch(entry) else ""
+    if not isinstance(entry, dict) or not all(map(_REFERENCE_RE.fullmatch, entry)):
+        return ""
+    texts = {key: _value_text(value) for key, value in entry.items()}
+    if not (texts and all(texts.values())):
+        return ""
+    return f"{{ {', '.join(f'{key} = {text}' for key, text in texts.items())} }}"
+
+
+def _value_text(value: object) -> str:
+    if type(value) is int:
+        return _matching_text(_PORT_RE, value)
+    return entry_text(value) if isinstance(value, str) else ""
+
+
+def reject_url_as_address(entry: Mapping[str, object]) -> None:
+    """Raise `InvalidValue` with the corrected endpoint if its ``address`` is a URL."""
+    if not isinstance(url := entry.get("address"), str) or "://" not in url:
+        return
+    if "monitor" in entry:
+        raise InvalidValue(
+            "address takes the IP address to publish, and monitor the URL to check; write the URL "
+            "only in monitor"
+        )
+    corrected = {"monitor" if key == "address" else key: value for key, value in entry.items()}
+    advice = f"write {entry_text(corrected) or '{ monitor = URL, ... }'}"
+    raise InvalidValue(f"a URL belongs in monitor, not in address; {advice}")
 
 
 def standby_entry(host: str) -> str:

@@ -311,6 +311,21 @@ def foreign_key_hint(key: str, *, is_in_lb: bool = False) -> str:
     return steering_hint(key)
 
 
+def is_foreign_lb_key(key: str) -> bool:
+    """Return whether other products list a name's servers, standbys or check under ``key``."""
+    return _normalize(key) in (*_STANDBY_KEYS, *_SERVER_LIST_KEYS, *_CHECK_KEYS)
+
+
+def is_standby_key(key: str) -> bool:
+    """Return whether other products mark a standby with ``key``."""
+    return _normalize(key) in _STANDBY_KEYS and _normalize(key) != "primary"
+
+
+def is_check_key(key: str) -> bool:
+    """Return whether other products give the URL of a health check under ``key``."""
+    return without_filler_words(key) in ("", "url", "uri") or _normalize(key) in _CHECK_KEYS
+
+
 def subject_hint(key: str, table: Mapping[str, object]) -> str:
     """Return the advice for ``key`` of a table that is not a load balancer's; or ""."""
     return endpoint_setting_hint(key, table) or foreign_key_hint(key)

@@ -23,6 +23,7 @@ from dnslb.config.tables.http_options import (
     read_headers,
     world_readable_files,
 )
+from dnslb.config.tables.status_advice import describe_mistyped_expect
 from dnslb.config.tables.table_keys import (
     FROM,
     LB_KEYS,
@@ -250,12 +251,8 @@ class OptionReader:
         if flag is RequestKeys.ca and raw_value == "":
             options.values[flag] = None  # The system's CAs, even if the file has a default.
             return
-        if flag is HttpCheckKeys.expect and type(raw_value) is int:
-            status_code = raw_value if 100 <= raw_value <= 599 else 200
-            raise InvalidValue(
-                "expected a range of status codes, such as [200, 299]; "
-                f"for {status_code} alone, write [{status_code}, {status_code}]"
-            )
+        if flag is HttpCheckKeys.expect and (error := describe_mistyped_expect(raw_value)):
+            raise InvalidValue(error)
         reader = ValueReader(flag.kind, origin, self.problems, self.environ)
         value = reader.read((raw_value,))
         if not reader.has_failed:

@@ -638,7 +638,8 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
 }
 
 
-REFERENCE_HINT = "; the valid keys are listed in docs/reference/configuration.md"
+SAMPLE_HINT = "; for examples, run dnslb config sample"
+REFERENCE_HINT = f"{SAMPLE_HINT}; the valid keys are listed in docs/reference/configuration.md"
 _DEFAULT_HINT = " or, as the default for all names, above the first table"
 MISPLACED_NAME_HINT = (
     "; a key belongs to the last table header above it, so to add a load balancer, "

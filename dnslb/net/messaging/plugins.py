@@ -40,6 +40,8 @@ _MAIL_PASSWORD_WITH_DELIMITER = re.compile(
 """Matches a password, but no port, that has a second @, or another delimiter before its @."""
 _LOGIN = re.compile(r"^(\w+://[^/?#@:]*:)([^/?#]*)(?=@)")
 """Matches the start of a URL with a login; the second group is the password."""
+_MAIL_ADDRESS = re.compile(r"(?i)(mailtos?:)?[^\s:/@]+@[^\s:/@]+")
+"""Matches a mail address, alone or as a link in a web page has it."""
 _PASSWORD_ESCAPES = str.maketrans({":": "%3A", "@": "%40", "[": "%5B", "]": "%5D"})
 _ASSET = apprise.AppriseAsset(
     app_id="dnslb",
@@ -61,6 +63,13 @@ def load_plugin(url: str, **defaults: object) -> Any:
     """Return the plugin for a URL; ``defaults`` are for the settings that the URL omits."""
     if not url.isprintable():
         raise RefusedUrl("has an invalid URL (it contains a line break or control character)")
+    if _MAIL_ADDRESS.fullmatch(url):
+        raise RefusedUrl(
+            "has a mail address, but no mail server; with your own addresses, write "
+            '"mailto://localhost?from=dnslb@example.org&to=ops@example.org" for a server on this '
+            'machine, or "mailtos://USER:PASSWORD@example.org?smtp=mail.example.org&'
+            'to=ops@example.org" for another'
+        )
     # Apprise would take the rest of the password for the host, and look it up.
     if _MAIL_PASSWORD_WITH_DELIMITER.match(url):
         raise RefusedUrl(

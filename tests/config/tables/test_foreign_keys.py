@@ -194,4 +194,7 @@ def test_error_says_what_to_do_instead(loader, typed, advice):
 @pytest.mark.parametrize("key", ["colour", "raft-timeout"])
 def test_unrecognized_key_points_to_the_reference(loader, table, key):
     [problem] = loader.problems(f"{table}{key} = 1")
-    assert problem.endswith("key; the valid keys are listed in docs/reference/configuration.md")
+    assert problem.endswith(
+        "key; for examples, run dnslb config sample; the valid keys are listed in "
+        "docs/reference/configuration.md"
+    )

@@ -79,7 +79,7 @@ def test_server_may_be_called_like_a_default(loader: ConfigLoader) -> None:
 )
 def test_invalid_default_is_one_error_at_its_line(loader: ConfigLoader, line: str) -> None:
     (problem,) = loader.problems(f"{line}\n{''.join(TABLES)}")
-    assert problem.startswith(f"dnslb.toml:1: {line.split()[0]}: ")
+    assert problem.startswith(f"dnslb.toml:1: {line.split(maxsplit=1)[0]}: ")
 
 
 def test_unreadable_ca_at_startup_freezes_only_the_names_that_need_it(loader: ConfigLoader) -> None:
