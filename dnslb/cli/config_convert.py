@@ -24,12 +24,8 @@ USAGE = CONFIG_CONVERT_PAGE.usage
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
-    action, *action_args = argv or [""]
-    if action != "convert":
-        hint = f", not {action[:80]!r}" if action else ""
-        raise DnslbError(f"the only subcommand of 'dnslb config' is convert{hint}\nusage: {USAGE}")
     options = (OUTPUT_FILE_FLAG, CONVERT_OWNER_FLAG)
-    arguments = parse_arguments(action_args, options, USAGE, takes_daemon_flags=False)
+    arguments = parse_arguments(argv, options, USAGE, takes_daemon_flags=False)
     arguments.reject_repeated_options()
     yaml_config = _read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(yaml_config, Problem):

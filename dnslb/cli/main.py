@@ -76,7 +76,7 @@ COMMAND_MODULES = {
     "adopt": "dnslb.cli.zones.adopt",
     "fence": "dnslb.cli.zones.fence_reset",
     "notify": "dnslb.cli.notify_command",
-    "config": "dnslb.cli.config_convert",
+    "config": "dnslb.cli.config_command",
     "raft": "dnslb.cli.raft.recover",
     "completion": "dnslb.cli.framework.completion",
 }
@@ -138,8 +138,8 @@ def _report_problems(problems: ConfigProblems) -> None:
         _print_error(f"dnslb: warning: {warning}")
     if any(problem.place == "--election" and not problem.file for problem in problems.problems):
         _print_error(
-            "dnslb: to get started, see 'dnslb --help', or try 'dnslb demo', which needs no "
-            "configuration"
+            "dnslb: to get started, see 'dnslb config sample' and 'dnslb --help', or try "
+            "'dnslb demo', which needs no configuration"
         )
 
 

@@ -204,7 +204,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         "raft --yes remove-server ams-1",
     ),
     "config": (
-        "This runs dnslb config; see dnslb config convert --help for its options.",
+        "This runs dnslb config; see dnslb config --help for its options.",
+        "config sample",
         "config convert dnslb.yaml -o dnslb.toml",
     ),
     "pki": ("This runs dnslb pki; see dnslb pki --help for its options.", "pki init --dir pki"),

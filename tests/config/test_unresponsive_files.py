@@ -53,7 +53,7 @@ def test_hanging_configuration_file_is_reported(
     assert main.run(["-cfg", str(fifo_path), "-election=singleton", "--offline"], {}) == 1
     assert f"cannot read {fifo_path} ({TIMEOUT_TEXT}" in capsys.readouterr().err
     with pytest.raises(DnslbError, match=TIMEOUT_TEXT):
-        convert.run(["convert", str(fifo_path)])
+        convert.run([str(fifo_path)])
 
 
 def test_many_hanging_paths_share_one_timeout(

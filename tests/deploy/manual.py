@@ -22,6 +22,8 @@ def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None
         assert os.access(doc_dir / "docs/deploy" / script, os.X_OK)
     help_text = subprocess.check_output([*dnslb_command, "--help"], cwd=prefix, env={}, text=True)
     assert help_text.endswith(f"Manual and examples: {doc_dir}/docs\n")
+    sample = subprocess.check_output([*dnslb_command, "config", "sample"], cwd=prefix, env={})
+    assert sample == (ROOT / "dnslb/config/sample.toml").read_bytes()
 
 
 def page_anchors(text: str) -> set[str]:

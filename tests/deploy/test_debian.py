@@ -66,6 +66,9 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
     (tmp_path / "usr/bin/python3").symlink_to(PYTHON)  # The package's link to it is relative.
     bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
+    sample_path = "dnslb/config/sample.toml"  # The README links to it.
+    installed_sample = tmp_path / "usr/share/doc/dnslb" / sample_path
+    assert installed_sample.read_text() == (ROOT / sample_path).read_text()
 
 
 @pytest.mark.slow

@@ -42,6 +42,8 @@ PAGES = {
         pages.ADOPT_PAGE,
         pages.FENCE_RESET_PAGE,
         pages.NOTIFY_TEST_PAGE,
+        pages.CONFIG_PAGE,
+        pages.CONFIG_SAMPLE_PAGE,
         pages.CONFIG_CONVERT_PAGE,
         pages.RAFT_RECOVER_PAGE,
         pages.COMPLETION,

@@ -48,7 +48,8 @@ CHECK_PAGE = HelpPage(
     "[--config FILE] [--offline] [--json]",
     "validate a configuration, and check its endpoints once",
     "Validate the configuration, list all errors and warnings, and summarize what the daemon would "
-    "do. Each endpoint is health-checked once from this machine; exec checks are skipped.\n\n"
+    "do, with each name's check, active servers and standbys. Each endpoint is health-checked once "
+    "from this machine; exec checks are skipped.\n\n"
     "Exits with 0 if there are no errors, else with 1. Unhealthy endpoints are only warnings.",
     ("dnslb check --config dnslb.toml",),
     (options.CONFIG, options.OFFLINE_FLAG, options.JSON_FLAG),
@@ -297,6 +298,22 @@ NOTIFY_TEST_PAGE = HelpPage(
     ("dnslb notify test --config dnslb.toml",),
     (options.CONFIG,),
     takes_daemon_flags=True,
+)
+CONFIG_PAGE = HelpPage(
+    "config",
+    "COMMAND [OPTIONS]",
+    "print a sample configuration, or convert a YAML one",
+    "Start a configuration from a commented sample, or from the Go dnslb's YAML file. For names "
+    "that are already in DNS, 'dnslb init' writes one.",
+    ("dnslb config sample", "dnslb config convert dnslb.yaml -o dnslb.toml"),
+)
+CONFIG_SAMPLE_PAGE = HelpPage(
+    "config sample",
+    "[> FILE]",
+    "print a commented sample configuration",
+    "Print a commented configuration with the common providers, alert receivers and health checks. "
+    "Delete what you do not need, and validate the rest with 'dnslb check'.",
+    ("dnslb config sample > sample.toml",),
 )
 CONFIG_CONVERT_PAGE = HelpPage(
     "config convert",

@@ -421,8 +421,8 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
 @pytest.mark.parametrize(
     ("args", "message"),
     [
-        ((), "of 'dnslb config' is convert\nusage"),
-        (("show",), "of 'dnslb config' is convert, not 'show'"),
+        ((), "needs the subcommand sample or convert\n"),
+        (("show",), "sample or convert, not 'show'"),
         (("convert",), "expected one file, found nothing"),
         (("convert", "a", "b"), "expected one file, found 'b'"),
         (("convert", "-x", "a"), "unknown flag '-x'"),
