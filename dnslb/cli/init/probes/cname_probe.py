@@ -35,13 +35,15 @@ class TargetCheck(NamedTuple):
     """An observed reason why the check may miss a failed application; "" if there is none."""
 
 
-async def probe_target(name: str, cname_target: str, port: int, path: str) -> TargetCheck:
+async def probe_target(
+    name: str, cname_target: str, port: int, path: str, trust_store: TrustStore | None = None
+) -> TargetCheck:
     """Return a check that the CNAME target of ``name`` passes, or else the first one tried.
 
     ``port`` is 0 for a website, which is tried with https and then with http.
     """
-    trust_store = TrustStore()
-    await trust_store.reload_cas()
+    trust_store = trust_store or TrustStore()
+    await trust_store.ensure_loaded()
 
     async def run_check(scheme: str, target_port: int, url_path: str) -> CheckResult:
         target = to_target(cname_target)

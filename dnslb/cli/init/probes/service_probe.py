@@ -57,7 +57,9 @@ async def choose_check(
 
     ``path`` is the URL path that the operator chose, if any.
     """
-    servers = _ServerGroup(name, addresses[:PROBED_SERVERS_MAX], port)
+    servers = _ServerGroup(
+        name, addresses[:PROBED_SERVERS_MAX], port, trust_store=prober.trust_store
+    )
     check = await _detect_protocol(servers)
     if check.scheme in HTTP_PORTS:
         return await servers.refine_http_check(check, path, prober)

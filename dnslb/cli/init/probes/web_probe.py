@@ -102,9 +102,11 @@ class WebProber:
     redirects.
     """
 
-    def __init__(self, names_by_address: Mapping[str, Collection[str]]) -> None:
+    def __init__(
+        self, names_by_address: Mapping[str, Collection[str]], trust: TrustStore | None = None
+    ) -> None:
         self._names_by_address = names_by_address
-        self._trust = TrustStore()
+        self._trust = trust or TrustStore()
         self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
         # One lock per server, so that the searches for its names do not all hit it at once.
         self._locks_by_server: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
@@ -112,8 +114,12 @@ class WebProber:
         self._timeouts: dict[str, Reason] = {}
         self._is_unreachable: dict[str, bool] = {}
 
+    @property
+    def trust_store(self) -> TrustStore:
+        return self._trust
+
     async def load_ca_certificates(self) -> None:
-        """Load this machine's trusted CA certificates, once for all names."""
+        """Load the trusted CA certificates, once for all names."""
         await self._trust.ensure_loaded()
 
     async def probe(self, name: str, addresses: Sequence[str], path: str = "") -> WebProbeResult:
