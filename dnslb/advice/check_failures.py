@@ -52,11 +52,12 @@ def describe_detection_failure(name: str, results: Iterable[DetectionResult]) ->
     )
 
 
+CA_ADVICE = 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
 _CERTIFICATE_ADVICE = {
     "certificate-name": "install a certificate for this name on the servers, or set server-name to "
     "a name in their certificate",
     "certificate-expired": "renew the servers' certificate",
-    "certificate": 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"',
+    "certificate": CA_ADVICE,
 }
 
 

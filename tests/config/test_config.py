@@ -570,8 +570,8 @@ class TestFile:
             'this key belongs in a table [lb."NAME"]',
             "this key belongs in [guard]",
             (
-                'this key belongs in a table [lb."NAME"] or, as the default for all names, above the '
-                "first table"
+                'this key belongs in a table [lb."NAME"] or, as the default for all names, '
+                "above the first table"
             ),
             "this key belongs in an endpoint, such as { monitor = URL, ... }",
             "this key belongs in [notify]",

@@ -21,7 +21,7 @@ RUN_PAGE = HelpPage(
 INIT_PAGE = HelpPage(
     "init",
     "NAME[:PORT][/PATH]... [-o FILE] [--server HOST]... [--owner-id ID] [--notify URL] "
-    "[PROVIDER FLAGS]",
+    "[--ca FILE] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
@@ -39,6 +39,7 @@ INIT_PAGE = HelpPage(
         options.INIT_SERVER_FLAG,
         options.INIT_OWNER_ID_FLAG,
         options.INIT_NOTIFY_FLAG,
+        options.INIT_CA_FLAG,
     ),
     takes_daemon_flags=True,
     arg_kind="names",

@@ -58,6 +58,9 @@ INIT_OWNER_ID_FLAG = _text_option(
 INIT_NOTIFY_FLAG = _repeatable_option(
     "notify", "URL", "send alerts and failovers to this mail, chat or paging service"
 )
+INIT_CA_FLAG = _path_option(
+    "ca", "FILE", "verify the servers' certificates with this CA (PEM) instead of the system's"
+)
 INIT_SERVER_FLAG = _repeatable_option(
     "server", "HOST", "name the machine that has this host name's addresses after its first label"
 )

@@ -11,9 +11,14 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
+from dnslb.advice.check_failures import (
+    CA_ADVICE,
+    describe_detection_failure,
+    detection_failure_advice,
+)
 from dnslb.api.text import join_limited, plural
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.cli.init.probes.application_report import (
@@ -26,10 +31,12 @@ from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult, template_endpoint
+from dnslb.model.grouping import group_pairs
 from dnslb.model.sanitize_text import to_printable
 
 NAMES_SHOWN_MAX = 10
 SUMMARIES_SHOWN_MAX = 100
+_ANY_NAME = "NAME"
 _PORT_REASONS = {
     "given": "",
     "mail": "The port was chosen because an MX record points to this name",
@@ -44,10 +51,14 @@ class Finding(NamedTuple):
     level: Literal["", "warning", "note"]
     """The label; "" for a plain statement of what is checked."""
     text: str
+    has_placeholder: bool = False
+    """Whether the text has `_ANY_NAME` in the place of the name."""
 
     def labelled_text(self, names: Sequence[str] = ()) -> str:
         """Return the text with its label, and with the names that it applies to."""
         name_list = join_limited(names, NAMES_SHOWN_MAX) if names else ""
+        if self.has_placeholder:
+            name_list = f"for each {_ANY_NAME} in {name_list}"
         return ": ".join(filter(None, (self.level, name_list, self.text)))
 
 
@@ -86,7 +97,20 @@ def describe_findings(surveyed_name: SurveyedName) -> str:
 
 def names_by_shared_finding(surveys: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return the findings that apply to several names, with those names."""
-    return {finding: names for finding, names in _group_details(surveys).items() if len(names) > 1}
+    groups = _group_warning_summaries(surveys) | _group_details(surveys)
+    return {finding: names for finding, names in groups.items() if len(names) > 1}
+
+
+def nameless_warning(survey: SurveyedName) -> Finding | None:
+    """Return a name's summary in words that other names can share; None unless it is a warning."""
+    summary = findings_of(replace(survey, name=_ANY_NAME))[0]
+    return summary._replace(has_placeholder=True) if summary.level == "warning" else None
+
+
+def _group_warning_summaries(surveys: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+    """Return each `nameless_warning` that several names have, with those names."""
+    warnings = ((nameless_warning(survey), survey.name) for survey in surveys)
+    return {w: names for w, names in group_pairs(warnings).items() if w and len(names) > 1}
 
 
 def print_findings(surveys: Sequence[SurveyedName]) -> None:
@@ -94,15 +118,16 @@ def print_findings(surveys: Sequence[SurveyedName]) -> None:
 
     Notes appear only in the configuration, beside the keys that they explain.
     """
-    summaries = [findings_of(surveyed_name)[0] for surveyed_name in surveys]
+    shared = _group_warning_summaries(surveys)
+    summaries = [findings_of(s)[0] for s in surveys if nameless_warning(s) not in shared]
     lines = []
-    if len(summaries) > SUMMARIES_SHOWN_MAX:
+    if len(surveys) > SUMMARIES_SHOWN_MAX:
         lines.append(
             f"probed {len(surveys):,} names; the configuration's comments have the results"
         )
         summaries = [summary for summary in summaries if summary.level == "warning"]
     lines += (summary.labelled_text() for summary in summaries)
-    details = _group_details(surveys)
+    details = shared | _group_details(surveys)
     lines += (f.labelled_text(names) for f, names in details.items() if f.level == "warning")
     _print_lines(lines)
 
@@ -218,7 +243,10 @@ def _describe_no_website(name: str, results: Sequence[DetectionResult]) -> str:
     """Explain why no web server of ``name`` can be checked, and what to do about it."""
     problem_kinds = {None if r.cause or not r.problem else r.problem.kind for r in results}
     if not problem_kinds or not problem_kinds <= {"refused", "timeout"}:
-        return f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}"
+        advice = detection_failure_advice(results)
+        if advice == CA_ADVICE:
+            advice += ", or run dnslb init with --ca FILE"
+        return f"{describe_detection_failure(name, results)}; {advice}"
     reason = " or ".join(dict.fromkeys(str(result.problem) for result in results))
     advice = f"for another port or service, run dnslb init {name}:PORT"
     if "timeout" in problem_kinds:

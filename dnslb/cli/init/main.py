@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import redirect_stdout
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import INIT_PAGE
 from dnslb.cli.framework.options import (
+    INIT_CA_FLAG,
     INIT_NOTIFY_FLAG,
     INIT_OWNER_ID_FLAG,
     INIT_SERVER_FLAG,
@@ -65,6 +66,7 @@ from dnslb.config.load import load_config
 from dnslb.config.syntax.arguments import scan_arguments
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.config.syntax.flag_types import PATH, SECRET
+from dnslb.config.tables.http_options import read_ca
 from dnslb.config.tables.table_keys import REQUEST_PATH
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
@@ -72,6 +74,11 @@ from dnslb.net.system.path_checks import is_dir
 
 USAGE = INIT_PAGE.usage
 NAMES_MAX = 2000
+ZONE_FILES_NOTE = (
+    "this configuration edits zone files on this host. A cluster needs dynamic updates "
+    "(docs/providers/bind.md), or the files on storage that all members share "
+    "(docs/providers/zone-files.md)"
+)
 TEST_STEP = (
     "Once dnslb runs, test the check: stop the application (not its proxy) on one server. "
     "dnslbctl status should show that server as down within a minute."
@@ -93,18 +100,19 @@ def run(argv: Sequence[str]) -> int:
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     receivers = read_notify_arguments(arguments[INIT_NOTIFY_FLAG])
+    ca_file = _validated_ca_file(arguments[INIT_CA_FLAG])
     hosts = arguments[INIT_SERVER_FLAG]
     server_by_address = run_async(partial(resolve_servers, hosts))
     surveys, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
         surveys = list(map(prompt_for_addresses, surveys))
         server_by_address = server_by_address or prompt_for_servers(surveys)
-    surveys = run_async(partial(probe_names, surveys))
+    surveys = run_async(partial(probe_names, surveys, ca_file))
     if is_interactive():
         surveys = list(map(confirm_probe_findings, surveys))
     if all(survey.records.cname and not survey.target for survey in surveys):
         raise DnslbError("; ".join(map(describe_findings, surveys)))
-    surveys = run_async(partial(choose_service_checks, surveys))
+    surveys = run_async(partial(choose_service_checks, surveys, ca_file))
     surveys = link_aliases(surveys)
     text = _emit_config(
         surveys,
@@ -113,6 +121,7 @@ def run(argv: Sequence[str]) -> int:
         receivers,
         path,
         server_by_address=server_by_address,
+        ca_file=ca_file,
     )
     _print_to_stderr(*server_warnings(surveys, server_by_address))
     _require_complete_config(surveys)
@@ -124,12 +133,30 @@ def run(argv: Sequence[str]) -> int:
         _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
     else:
         _print_to_stderr(f"warning: {other_owner_warning(owned_survey)}", TEST_STEP)
-    zone_count = len({survey.location.zone for survey in surveys})
-    if advice := notify_rate_advice(surveys[0].location.settings["provider"], zone_count):
-        _print_to_stderr(f"note: {advice}")
-    _print_to_stderr(f"note: {NO_HEARTBEAT_NOTE}")
+    _print_to_stderr(*(f"note: {note}" for note in _closing_notes(surveys)))
     print_skipped_names(surveys)
     return exit_code
+
+
+def _closing_notes(surveys: Sequence[SurveyedName]) -> Iterator[str]:
+    settings = surveys[0].location.settings
+    zone_count = len({survey.location.zone for survey in surveys})
+    if advice := notify_rate_advice(settings["provider"], zone_count):
+        yield advice
+    if settings["provider"] == "file" and "file-shared" not in settings:
+        yield ZONE_FILES_NOTE
+    yield NO_HEARTBEAT_NOTE
+
+
+def _validated_ca_file(path: Path | None) -> Path | None:
+    """Return the absolute path of ``--ca``; raise `DnslbError` if the daemon would reject it."""
+    if path is None:
+        return None
+    try:
+        read_ca(path)
+    except InvalidValue as error:
+        raise DnslbError(f"--{INIT_CA_FLAG.name}: {error}") from error
+    return path.absolute()
 
 
 def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
@@ -184,6 +211,7 @@ def _emit_config(
     path: Path | None,
     *,
     server_by_address: Mapping[str, str],
+    ca_file: Path | None,
 ) -> str:
     """Write the configuration to ``path`` or standard output, and return its text.
 
@@ -193,7 +221,7 @@ def _emit_config(
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
     surveys, creds = with_credentials_file(surveys, credentials, directory, for_service=for_service)
     entries, url_files = receiver_entries(receivers, directory, for_service=for_service)
-    text = render_config(surveys, owner_id, entries, server_by_address)
+    text = render_config(surveys, owner_id, entries, server_by_address, ca_file)
     for secret_file in filter(None, (creds, *url_files)):
         save_credentials(secret_file)
     if path is None:

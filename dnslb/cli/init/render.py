@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 import textwrap
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 
 from dnslb.api.text import join_limited
-from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_finding
+from dnslb.cli.init.findings import Finding, findings_of, nameless_warning, names_by_shared_finding
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.named_servers import Members, group_endpoints
 from dnslb.cli.init.notify_table import ReceiverEntry
@@ -31,11 +32,13 @@ def render_config(
     owner_id: str | None = None,
     receivers: Sequence[ReceiverEntry] = (),
     server_by_address: Mapping[str, str] = {},
+    ca_file: Path | None = None,
 ) -> str:
     """Return the TOML configuration for the surveyed DNS names in ``sites``.
 
     ``owner_id`` is the owner id that the operator chose, if any. ``receivers`` are the entries of
     ``to`` in ``[notify]``. ``server_by_address`` has the servers that the operator has named.
+    ``ca_file`` is the CA for all names, if any.
     """
     locations = [site.location for site in sites]
     location = locations[0]
@@ -54,6 +57,8 @@ def render_config(
     else:
         lines += provider_toml_lines(locations)
         lines += _owner_id_lines(sites, owner_id) if location.settings["provider"] != "file" else ()
+    if ca_file is not None:
+        lines.append(f"ca = {toml_value(str(ca_file))}  # verifies the servers of all names")
     if location.service is not None and location.octodns:
         is_packaged = PACKAGED_CLASS_DIR in sys.path
         pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
@@ -163,6 +168,8 @@ def _loadbalancer_lines(
     site: SurveyedName, endpoints: Sequence[str], shared: Collection[Finding]
 ) -> list[str]:
     findings = [finding.labelled_text() for finding in findings_of(site) if finding not in shared]
+    if nameless_warning(site) in shared:
+        findings[0] = f"warning: see above for {site.name}"
     comment_lines = [line for text in findings for line in _comment(text)]
     if site.records.cname and site.target is None:
         return comment_lines

@@ -6,6 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 import trio
@@ -30,6 +31,8 @@ from dnslb.model.cname import CNAME
 from dnslb.model.grouping import group_by
 from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
+from dnslb.net.tls import TlsFiles
+from dnslb.sources.prober.checks.web.http import TrustStore
 
 LOOKUP_TIMEOUT_S = 60.0
 """The time for looking up each hundred names."""
@@ -177,15 +180,17 @@ async def _read_zone_records(
     return sites
 
 
-async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
+async def probe_names(
+    sites: Sequence[SurveyedName], ca_file: Path | None = None
+) -> list[SurveyedName]:
     """Probe the servers behind each DNS name in ``sites``, and return the names with the results
-    added.
+    added. ``ca_file`` replaces the system's CAs.
     """
     names_by_address: dict[str, list[str]] = {}
     for site in sites:
         for address in site.records.addresses:
             names_by_address.setdefault(address, []).append(site.name)
-    prober = WebProber(names_by_address)
+    prober = WebProber(names_by_address, TrustStore(TlsFiles(ca_file)))
     await prober.load_ca_certificates()
     return await _probe_each(sites, "probing the servers", lambda site: _probe_name(site, prober))
 
@@ -214,7 +219,8 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
     # A target in the same zone is the operator's own name, whose addresses can fail over instead.
     is_external = address_of(cname, CNAME) and not is_within(cname.lower(), site.location.zone)
     if is_external and site.records.is_plain_cname:
-        return replace(site, target=await probe_target(site.name, cname, site.port, site.path))
+        target = await probe_target(site.name, cname, site.port, site.path, prober.trust_store)
+        return replace(site, target=target)
     if site.port or not addresses:
         return site
     web = await prober.probe(site.name, addresses, site.path)
@@ -236,11 +242,13 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
     return replace(site, web=web, has_no_service=is_closed)
 
 
-async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
+async def choose_service_checks(
+    sites: Sequence[SurveyedName], ca_file: Path | None = None
+) -> list[SurveyedName]:
     """Choose a health check for each name that was given with a port, and return all names with
-    their checks.
+    their checks. ``ca_file`` replaces the system's CAs.
     """
-    prober = WebProber({})
+    prober = WebProber({}, TrustStore(TlsFiles(ca_file)))
     if any(site.port for site in sites):
         await prober.load_ca_certificates()
 

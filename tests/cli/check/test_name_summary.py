@@ -30,7 +30,8 @@ def lines_for(directory: Path, text: str) -> list[str]:
         ('endpoints = ["primary", "standby"]', f"{WEBSITE}; active web1, web2; no standby"),
         (
             (
-                'endpoints = [{ address = "web2", priority = 7 }, { address = "web1", priority = 3 },'
+                'endpoints = [{ address = "web2", priority = 7 },'
+                '{ address = "web1", priority = 3 },'
                 '{ address = "192.0.2.9", priority = 9 }]'
             ),
             f"{WEBSITE}; active web1; standby web2, then 192.0.2.9",
@@ -45,8 +46,8 @@ def lines_for(directory: Path, text: str) -> list[str]:
         (
             'endpoints = ["smtp://{web1}", { address = "web2", priority = 1 }]',
             (
-                "check smtp://SERVER:25 for web1 and / of the name (https or http, auto-detected) for "
-                "web2; active web1; standby web2"
+                "check smtp://SERVER:25 for web1 and / of the name (https or http, "
+                "auto-detected) for web2; active web1; standby web2"
             ),
         ),
         (
@@ -56,8 +57,8 @@ def lines_for(directory: Path, text: str) -> list[str]:
         (
             'endpoints = ["tcp://{web2}:1", { monitor = "tcp://{web2}:2", priority = 1 }]',
             (
-                "check tcp://SERVER:1 for web2 and tcp://SERVER:2 for web2 as standby; active web2; "
-                "standby web2"
+                "check tcp://SERVER:1 for web2 and tcp://SERVER:2 for web2 as standby; "
+                "active web2; standby web2"
             ),
         ),
         (

@@ -77,3 +77,23 @@ def test_many_zones_get_a_short_report_and_the_notify_rate_note(count, monkeypat
     report = capsys.readouterr().err
     assert ("notify-rate" in report) == (count > 100)
     assert (len(report.splitlines()) < 20) == (count > 100)
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_note"),
+    [
+        ({"provider": "file"}, True),
+        ({"provider": "file", "file-shared": "true"}, False),
+        (BIND_ZONE_LOCATION.settings, False),
+    ],
+)
+def test_zone_files_get_one_note_on_clusters(settings, has_note, monkeypatch, capsys):
+    names = [
+        replace(survey, location=replace(survey.location, settings=settings))
+        for survey in surveys(2, port=25)
+    ]
+    monkeypatch.setattr(main, "_look_up_records", lambda *_: (names, {}))
+    monkeypatch.setattr(main, "choose_service_checks", AsyncMock(return_value=names))
+    monkeypatch.setattr(main, "_run_plan", lambda *_: 0)
+    assert main.run([survey.name for survey in names]) == 0
+    assert capsys.readouterr().err.count("A cluster needs dynamic updates") == has_note
