@@ -42,10 +42,13 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "A server is an address or a CNAME target. It is partly down if some of its checks "
             "fail and others pass. IN DNS counts the names that currently publish it. NAME selects "
             "the servers of one load balancer; the figures still cover all their names. For a "
-            "drained server, CAUSE shows when it is safe to stop."
+            "drained server, CAUSE shows when it is safe to stop. On a terminal, a named server "
+            "has one row. Redirected output has one row for each address, and shows the server's "
+            "name only with --names."
         ),
         "servers",
         "servers --state down,unstable --site fra",
+        "servers --names",
     ),
     "probe": (
         (

@@ -122,3 +122,22 @@ def test_standby_is_labelled_on_a_terminal(serve, cli, width, endings):
 def test_removed_address_is_listed_last(serve, cli, order):
     serve(named_servers(1)).remove("192.0.2.1", 30)
     assert lines_of(cli, "servers", "--sort", order)[-1].startswith("192.0.2.1 ")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [None, 110])
+def test_names_option_adds_the_servers_name_to_each_address(serve, cli, width):
+    serve(named_servers(6, *WEB2), width=width)
+    header, *rows = lines_of(cli, "servers", "--names", "--state", "down")
+    assert header == "SERVER NAME STATE FOR IN DNS CAUSE"
+    assert [row.split()[:2] for row in rows] == [[V4, "web2"], [V6, "web2"]]
+
+
+@pytest.mark.slow
+def test_names_option_keeps_the_columns_of_an_unnamed_address(serve, cli):
+    lb = make_balancer("www.example.org", make_endpoint("tcp://192.0.2.9:80"))
+    sim = ControllerSim(settings(lb))
+    sim.start()
+    sim.vote_all("up")
+    serve(sim, width=None)
+    assert lines_of(cli, "servers", "--names")[1].split()[:2] == ["192.0.2.9", "-"]
