@@ -137,6 +137,16 @@ class _PreviewBuilder:
         self._warn(text, name)
         self._needs_confirmation = True
 
+    def _most_affected_first(self) -> list[NameOutcome]:
+        """Return the names that change, then those with a warning, since a small form scrolls."""
+
+        def rank(outcome: NameOutcome) -> int:
+            if outcome.withdrawn or outcome.added:
+                return 0
+            return 1 if outcome.blocker or any(self._selection_warnings(outcome)) else 2
+
+        return sorted(self._forecast.names, key=rank)
+
     def _describe_accepted(self) -> None:
         forecast = self._forecast
         accepted = [outcome for outcome in forecast.commands if not outcome.is_refused]
@@ -213,7 +223,7 @@ class _PreviewBuilder:
         is_batch = len(names) + self._forecast.skipped_name_count > 1 or len(self._commands) > 1
         if self._kind == "clear":
             self._describe_clear("health checks apply again")
-        for outcome in names:
+        for outcome in self._most_affected_first():
             label = outcome.name if is_batch else ""
             if self._kind != "clear" or is_batch:
                 self._add(self._describe_capacity(outcome, is_batch=is_batch), label)
@@ -354,7 +364,7 @@ class _PreviewBuilder:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add("the approval covers exactly these addresses and expires in ten minutes")
         if len(names) > 1:
-            for outcome in names:
+            for outcome in self._most_affected_first():
                 removals = [f"-{address}" for address in sorted(outcome.withdrawn)]
                 additions = [f"+{address}" for address in sorted(outcome.added)]
                 self._add(" ".join(removals + additions) or "no DNS change", outcome.name)

@@ -324,3 +324,20 @@ def test_preview_lists_every_name_of_a_shared_server(name_count: int) -> None:
     assert [e["text"] for e in effects if e.get("lists")] == [IP_1] * name_count
     totals = f"{name_count} addresses withdrawn and 0 added, in {name_count} names"
     assert preview.get("summary") == ([{"text": totals}] if name_count > 5 else None)
+
+
+def test_name_that_changes_comes_before_those_that_do_not() -> None:
+    failed_lbs = [balancer(label, 1, 2) for label in ("api", "app", "blog", "shop")]
+    static_endpoints = (
+        replace(make_endpoint(f"tcp://10.0.0.{i}:80"), address=f"192.0.2.{i}") for i in (1, 2)
+    )
+    sim = ControllerSim(settings(*failed_lbs, make_balancer(f"static.{ZONE}", *static_endpoints)))
+    sim.start()
+    for votes in ("up", {"192.0.2.2": "down"}):
+        sim.vote_all(votes)
+        sim.wait(70)
+    effects = preview_in(sim, {"kind": "drain", "subjects": ["192.0.2.2"]})["effects"]
+    texts = [effect["text"] for effect in effects]
+    assert effects[0]["name"] == f"static.{ZONE}"
+    assert texts.count("no DNS change") == len(failed_lbs)
+    assert texts.index("192.0.2.2 is withdrawn from DNS immediately") < texts.index("no DNS change")
