@@ -90,3 +90,16 @@ def test_the_readme_the_index_or_the_architecture_links_to_every_page() -> None:
     assert [
         relative_path(page) for page in DOCUMENTS if page.resolve() not in linked_pages | {readme}
     ] == []
+
+
+def test_http_urls_in_examples_come_with_a_host_header() -> None:
+    """Without one, a web server answers the check with its default website."""
+    examples = [(ROOT / "dnslb/config/sample.toml").read_text()]
+    for document in DOCUMENTS:
+        examples += re.findall(r"(?ms)^ *```toml\n(.*?)^ *```$", document.read_text())
+    lbs = [lb for text in examples for lb in tomllib.loads(text).get("lb", {}).values()]
+    tables = [lb if isinstance(lb, dict) else {"endpoints": lb} for lb in lbs]
+    http_tables = [table for table in tables if re.search("https?://", str(table.get("endpoints")))]
+    assert len(http_tables) > 10
+    # The check of a CNAME target sends the name by itself.
+    assert [t for t in http_tables if "host-header" not in t and t.get("record") != "CNAME"] == []

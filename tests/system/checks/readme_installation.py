@@ -82,8 +82,9 @@ class WebServer:
 
 
 class ReadmeInstallation:
-    """Only paths, ports, the receiver and a cluster's election differ from the README.
+    """The README's website, on its active servers.
 
+    Only paths, ports, the receiver and a cluster's election differ from the README.
     ``network`` needs the hosts dnslb and web. The caller closes the installation.
     """
 
@@ -95,7 +96,10 @@ class ReadmeInstallation:
         self._netns = NetNamespace(pid=network.hosts["dnslb"].pid)
         self._bind = BindSetup(directory, start_named, netns=self._netns)
         self._readme_config = tomllib.loads(code_blocks("README.md", "toml")[0])
-        ((self.name, (group,)),) = self._readme_config["lb"].items()
+        self.name = "www.example.org"
+        website = self._readme_config["lb"][self.name]
+        group, _standby = website["endpoints"]
+        self._readme_config["lb"] = {self.name: website | {"endpoints": [group]}}
         self.servers = [
             WebServer(directory / name, name, address, network.hosts["web"])
             for name, (address,) in self._readme_config["servers"][group].items()

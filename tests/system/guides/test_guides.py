@@ -424,6 +424,19 @@ def test_bind_guide_publishes_to_a_real_named(start_named: StartNamed, tmp_path:
         instance.close()
 
 
+SMTP_SERVER = r"""
+import socketserver, sys
+
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(b"220 mail.example.org\r\n")
+        for line in self.rfile:
+            self.wfile.write(b"221 bye\r\n" if line.startswith(b"QUIT") else b"250 ok\r\n")
+
+socketserver.ThreadingTCPServer((sys.argv[1], 25), Handler).serve_forever()
+"""
+
+
 @pytest.mark.smoke
 def test_readme_configuration_fails_over_with_a_real_named(
     start_named: StartNamed, make_network: MakeNetwork, tmp_path: Path
@@ -435,22 +448,34 @@ def test_readme_configuration_fails_over_with_a_real_named(
     config = tomllib.loads(toml)
     toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
     toml = toml.replace(config["bind-key-file"], str(dns_setup.key_file))
-    ((name, (group,)),) = config["lb"].items()
+    (name, website), (mail_name, _) = config["lb"].items()
+    group, standby_table = website["endpoints"]
+    standby = standby_table["address"]
     (endpoint_a,), (endpoint_b,) = config["servers"][group].values()
+    (mail_a,), (mail_b,) = config["servers"]["mail"].values()
+    (tmp_path / "smtp.py").write_text(SMTP_SERVER)
     command = "dnslb run --config dnslb.toml"
     assert f"`{command}`" in (ROOT / "README.md").read_text()
-    servers_script = "".join(
+    program_by_address = {
+        **dict.fromkeys((endpoint_a, endpoint_b, standby), "-m http.server 80 --bind"),
+        **dict.fromkeys((mail_a, mail_b), str(tmp_path / "smtp.py")),
+    }
+    servers_script = f"touch .{website['path']}\n" + "".join(
         f"ip address add {address}/32 dev lo\n"
-        f"python3 -m http.server 80 --bind {address} & echo $! >{address}.pid\n"
-        for address in (endpoint_a, endpoint_b)
+        f"python3 {program} {address} & echo $! >{address}.pid\n"
+        for address, program in program_by_address.items()
     )
     user = TutorialUser(
         tmp_path, f"{servers_script}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host
     )
     try:
         wait_until(lambda: dns_setup.values(name) == {endpoint_a, endpoint_b})
-        user.run_step(f"kill $(cat {endpoint_a}.pid)")
+        wait_until(lambda: dns_setup.values(mail_name) == {mail_a})
+        user.run_step(f"kill $(cat {endpoint_a}.pid {mail_a}.pid)")
         wait_until(lambda: dns_setup.values(name) == {endpoint_b})
+        wait_until(lambda: dns_setup.values(mail_name) == {mail_b})
+        user.run_step(f"kill $(cat {endpoint_b}.pid)")
+        wait_until(lambda: dns_setup.values(name) == {standby})
     finally:
         user.close()
 
