@@ -331,7 +331,9 @@ def _run_plan(text: str, path: Path | None) -> int:
         flags = ["-cfg", str(temp_path), f"-state-dir={directory}"]
         names_by_file = {str(temp_path): str(path or "<stdout>")}
         try:
-            return plan.run(flags, requires_readiness=True, names_by_file=names_by_file)
+            return plan.run(
+                flags, requires_readiness=True, names_by_file=names_by_file, folds_alerts=True
+            )
         except ConfigProblems as error:
             messages = (f"line {str(p).removeprefix(f'{temp_path}:')}" for p in error.problems)
             raise DnslbError(f"the configuration is incomplete: {'; '.join(messages)}") from error

@@ -36,6 +36,7 @@ from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import PLAN_PAGE
 from dnslb.cli.framework.options import APPLY_FLAG, CHECK_FLAG, JSON_FLAG
 from dnslb.cli.framework.provider_access import load_required_config
+from dnslb.cli.zones.alert_lines import alert_lines
 from dnslb.cli.zones.plan_apply import (
     apply_plan,
     explain_plan_difference,
@@ -92,13 +93,18 @@ class _WriteDenied(ProviderFinding):
 
 
 def run(
-    argv: Sequence[str], *, requires_readiness: bool = False, names_by_file: Mapping[str, str] = {}
+    argv: Sequence[str],
+    *,
+    requires_readiness: bool = False,
+    names_by_file: Mapping[str, str] = {},
+    folds_alerts: bool = False,
 ) -> int:
     """Run ``dnslb plan``, and return 0 if nothing would change in DNS or 2 if something would.
 
     Raises `DnslbError` on any error. It also counts as an error if something could not be checked,
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
     not fail over. ``names_by_file`` maps temporary files to the names that warnings use for them.
+    With ``folds_alerts``, an alert that many names have is printed once.
     """
     arguments = parse_arguments(argv, (JSON_FLAG, CHECK_FLAG, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
@@ -121,7 +127,8 @@ def run(
     if apply_id is not None:
         return _apply_via_daemon(config, apply_id)
     status, refusals = _plan_locally(config)
-    code = (_print_plan_json if as_json else _print_plan)(status, refusals, config)
+    print_text = partial(_print_plan, folds_alerts=folds_alerts)
+    code = (_print_plan_json if as_json else print_text)(status, refusals, config)
     if requires_readiness:
         _check_readiness(status, refusals)
     if arguments[CHECK_FLAG]:
@@ -525,9 +532,11 @@ def _print_json(
     return 1 if unread_names else 2 if changes else 0
 
 
-def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
+def _print_plan(
+    status: Status, refusals: list[ProviderFinding], config: Config, *, folds_alerts: bool = False
+) -> int:
     open_changes = _open_changes(status)
-    _print_problems(status, refusals, config)
+    _print_problems(status, refusals, config, should_fold=folds_alerts)
     _print_notes(_info_notes(status, refusals))
     for line in unhealthy_lines(status, should_fold=sys.stdout.isatty()):
         print(line)
@@ -560,15 +569,14 @@ def _find_blocker(status: Status, error_zones: Collection[str], change: Change) 
     return f"zone {change['zone']}" if change["zone"] in error_zones else ""
 
 
-def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:
+def _print_problems(
+    status: Status, refusals: list[ProviderFinding], config: Config, *, should_fold: bool
+) -> None:
     # These were already printed as warnings about the configuration.
     printed_keys = {(warning.kind, name) for name, warning in find_pitfalls(config.loadbalancers)}
-    for alert in _problem_alerts(status):
-        if alert.part_of is not None or alert.key in printed_keys:
-            continue
-        print(f"{alert.severity}: {alert.sentence}")
-        if "dnslbctl" not in alert.next:  # Skip dnslbctl advice, since no daemon may be running.
-            print(f"  next: {alert.next}")
+    alerts = [a for a in _problem_alerts(status) if a.part_of is None and a.key not in printed_keys]
+    for line in alert_lines(alerts, should_fold=should_fold):
+        print(line)
     for finding in _errors(refusals):
         print(f"critical: {finding}")
 
