@@ -6,7 +6,8 @@ day on which those servers fail. A page is therefore open to further names only 
 has rung. From then on, it takes in only what it has already reported.
 
 An overload is the exception. It takes all names down in turn, but some need minutes to reach an
-alert of their own. A page for repeated outages therefore judges such a name by its first failure.
+alert of their own. A name that keeps going down is therefore judged by its first failure, and that
+is compared with the last time at which the page took in such a name.
 """
 
 from __future__ import annotations
@@ -53,13 +54,10 @@ class Intake:
     def is_open_to(self, problem: Problem) -> bool:
         """Return whether the page rang so recently that a further name has the same outage."""
         delay_s = self._now.mono - self._group.rang_mono
-        if self._has_repeated_outages:
-            delay_s -= max(self._now.wall - problem.recurs_since_wall, 0.0)
+        if problem.recurs_since_wall is not None:
+            first_failure_mono = self._now.mono - (self._now.wall - problem.recurs_since_wall)
+            delay_s = min(delay_s, first_failure_mono - self._group.spread_mono)
         return delay_s <= min(INTAKE_S + problem.lag_s, INTAKE_S_MAX)
-
-    @cached_property
-    def _has_repeated_outages(self) -> bool:
-        return any(key.kind == Kind.UNSTABLE for key in self._group.critical_keys)
 
     @cached_property
     def _stage_by_name(self) -> Mapping[str, int]:

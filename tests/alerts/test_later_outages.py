@@ -12,10 +12,10 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.alerts.notifying_controller import NotifyingController
 from tests.decide.controller_sim import make_balancer, make_endpoint
 
-OLD, NEW = "old.example.org", "new.example.org"
+OLD, NEW, THIRD = "old.example.org", "new.example.org", "third.example.org"
 A, B, IP_C = (f"192.0.2.{n}" for n in range(1, 4))
 A6, B6 = "2001:db8::1", "2001:db8::2"
-PORT_BY_NAME = {OLD: 81, NEW: 82}
+PORT_BY_NAME = {OLD: 81, NEW: 82, THIRD: 83}
 HOLD_DOWN_S = 10
 
 
@@ -159,6 +159,15 @@ def test_page_for_repeated_outages_takes_in_a_name_whose_own_began_with_them(fir
     messages = go_down_briefly(hoster, NEW, times=1) + hoster.collect_incidents(60)
     messages += go_down_briefly(hoster, NEW, times=2)
     assert messages == [f"firing repeated outages ({NEW})"] * pages
+
+
+def test_overload_that_keeps_spreading_is_one_page():
+    hoster = Hoster(*(website(name, A, B) for name in (OLD, NEW, THIRD)))
+    assert len(go_down_briefly(hoster, OLD, times=3)) == 1
+    messages = go_down_briefly(hoster, NEW, times=1) + hoster.collect_incidents(60)
+    messages += go_down_briefly(hoster, THIRD, times=1) + go_down_briefly(hoster, NEW, times=2)
+    messages += hoster.collect_incidents(60) + go_down_briefly(hoster, THIRD, times=2)
+    assert messages == []
 
 
 def test_website_that_keeps_going_down_does_not_hide_an_outage():
