@@ -22,6 +22,10 @@ _PLAIN_URL_RE = re.compile(
 )
 _PLAIN_VALUE_RE = re.compile(rf"(\w+://)?[\w.:{{}}\[\]-]{{1,80}}({_PATH_RE.pattern})?", re.ASCII)
 """Matches a name, an address, or a URL without a login or query."""
+_URL_PARTS_RE = re.compile(r"(?P<prefix>\w+://)(?P<host>\[[^\]]*\]|[^/:]*)(?P<rest>.*)", re.DOTALL)
+_HOST_NAME_RE = re.compile(r"(?=.{1,80}\Z)([\w-]+\.)+[A-Za-z]{2,}\.?", re.ASCII)
+_STANDBY_TEXT = "a standby is an endpoint with a higher priority number"
+_CHECKS_SHOWN_MAX = 4
 _PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
 _SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
 SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
@@ -30,7 +34,7 @@ SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
 def first_host(*values: object) -> str | None:
     """Return the first server, group or IP address among these endpoints or lists of them."""
     for value in values:
-        for entry in value if isinstance(value, list) else [value]:
+        for entry in _as_list(value):
             text = entry.get("address") if isinstance(entry, dict) else entry
             if isinstance(text, str) and (_REFERENCE_RE.fullmatch(text) or is_ip_address(text)):
                 return text
@@ -77,7 +81,44 @@ def standby_entry(host: str) -> str:
 def standby_advice(host: str | None) -> str:
     """Return how to make ``host`` a standby, or an example address if it is None."""
     entry = standby_entry(host or _EXAMPLE_ADDRESS)
-    return f"a standby is an endpoint with a higher priority number, such as {entry}"
+    return f"{_STANDBY_TEXT}, such as {entry}"
+
+
+def standby_with_checks_advice(standby: object, endpoints: object) -> str:
+    """Return how to add ``standby`` with its own URL, or with those of the first endpoint.
+
+    Returns "" if neither has a URL.
+    """
+    urls = [match.string for match in _urls_of_first_host(standby)]
+    if not urls:
+        host_name = next(filter(is_host_name, _as_list(standby)), None)
+        host = host_name or _url_host(first_host(standby) or _EXAMPLE_ADDRESS)
+        urls = [f"{url['prefix']}{host}{url['rest']}" for url in _urls_of_first_host(endpoints)]
+    if not urls:
+        return ""
+    entries = dict.fromkeys(
+        f"{{ monitor = {entry_text(url) or 'URL'}, priority = 1 }}"
+        for url in urls[:_CHECKS_SHOWN_MAX]
+    )
+    return f"{_STANDBY_TEXT}, such as {', '.join(entries)}"
+
+
+def _urls_of_first_host(endpoints: object) -> list[re.Match[str]]:
+    """Return the URLs that have the host of the first endpoint, if that endpoint has a URL."""
+    values = (e.get("monitor") if isinstance(e, dict) else e for e in _as_list(endpoints))
+    urls = [_URL_PARTS_RE.fullmatch(value) if isinstance(value, str) else None for value in values]
+    if not urls or (first_url := urls[0]) is None:
+        return []
+    return [url for url in urls if url and url["host"] == first_url["host"]]
+
+
+def _as_list(value: object) -> list[object]:
+    return value if isinstance(value, list) else [value]
+
+
+def is_host_name(value: object) -> bool:
+    """Return whether ``value`` is a host name with a domain, and short enough to be repeated."""
+    return isinstance(value, str) and _HOST_NAME_RE.fullmatch(value) is not None
 
 
 def check_url_advice(host: str | None, check: object, table: Mapping[str, object]) -> str:

@@ -13,6 +13,7 @@ from dnslb.config.tables.endpoint_advice import (
     record_type_advice,
     standby_advice,
     standby_entry,
+    standby_with_checks_advice,
 )
 from dnslb.model.typo_hints import steering_hint
 
@@ -347,6 +348,9 @@ def endpoint_setting_hint(key: str, table: Mapping[str, object]) -> str:
     """Return a hint if ``key`` of ``table`` asks for a standby, a check type or a port; or ""."""
     word = _normalize(key)
     if word in _STANDBY_KEYS:
+        standby = None if word == "primary" else table.get("monitor", table[key])
+        if advice := standby_with_checks_advice(standby, table.get("endpoints")):
+            return f"; {advice}"
         host = first_host(table.get("address"), table.get("server"), table[key])
         return f"; {standby_advice(None if word == 'primary' else host)}"
     is_port = word in _PORT_KEYS

@@ -283,7 +283,10 @@ def _validate(reference: Reference, entries: Sequence[ServerEntry]) -> None:
     if "address" in reference.keys:
         # A drain of the server would not cover that address.
         raise InvalidValue(f"{reference.name} supplies the address; set it in [servers] instead")
-    reject_unknown_keys({**reference.keys, "address": reference.text})
+    written = {**reference.keys, "address": reference.text}
+    if reference.url:
+        written["monitor"] = reference.url
+    reject_unknown_keys(written)
     if 0 < len(reference.url) <= URL_LENGTH_MAX:
         normalize_url(reference.url)  # Its advice on a missing port then has the name.
     for entry in entries:

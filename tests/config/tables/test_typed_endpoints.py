@@ -1,0 +1,57 @@
+"""The errors for a name's endpoints, as newcomers type them, show a correction that loads."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.config.loading import ConfigLoader
+
+GROUP = '[servers.web]\nweb1 = ["192.0.2.1"]\nweb2 = ["192.0.2.2", "2001:db8::2"]\n'
+TABLE = '[lb."www.example.org"]\n'
+
+
+@pytest.mark.parametrize(
+    ("active", "standby", "correction"),
+    [
+        ('"web1"', "web2", '{ address = "web2", priority = 1 }'),
+        ('"smtp://{web1}"', "web2", '{ monitor = "smtp://{web2}", priority = 1 }'),
+        ('"web1"', "tcp://{web2}:22", '{ monitor = "tcp://{web2}:22", priority = 1 }'),
+        (
+            '{ monitor = "https://192.0.2.1:8443/ready" }',
+            "2001:db8::2",
+            '{ monitor = "https://[2001:db8::2]:8443/ready", priority = 1 }',
+        ),
+        (
+            '"https://a.cdn.example/"',
+            "b.cdn.example",
+            '{ monitor = "https://b.cdn.example/", priority = 1 }',
+        ),
+        (
+            '"ssh://{web1}", "smtp://{web1}"',
+            "web2",
+            (
+                '{ monitor = "ssh://{web2}", priority = 1 }, '
+                '{ monitor = "smtp://{web2}", priority = 1 }'
+            ),
+        ),
+    ],
+)
+def test_standby_gets_the_checks_of_the_active_endpoint(
+    loader: ConfigLoader, active: str, standby: str, correction: str
+) -> None:
+    (problem,) = loader.problems(f'{GROUP}{TABLE}endpoints = [{active}]\nstandby = ["{standby}"]')
+    assert problem.endswith(correction)
+    assert loader.problems(f"{GROUP}{TABLE}endpoints = [{active}, {correction}]") == []
+
+
+def test_standby_keeps_its_own_url(loader: ConfigLoader) -> None:
+    text = f'{GROUP}{TABLE}endpoints = [{{ monitor = "smtp://{{web2}}", backup = true }}]'
+    (problem,) = loader.problems(text)
+    assert problem.endswith('{ monitor = "smtp://{web2}", priority = 1 }')
+
+
+@pytest.mark.parametrize("url", ["https://192.0.2.1/?token=s3cret", "https://u:s3cret@192.0.2.1/"])
+def test_standby_advice_repeats_no_secret(loader: ConfigLoader, url: str) -> None:
+    problems = loader.problems(f'{TABLE}endpoints = ["{url}"]\nstandby = ["192.0.2.2"]')
+    assert "{ monitor = URL, priority = 1 }" in str(problems)
+    assert "s3cret" not in str(problems)
