@@ -26,6 +26,7 @@ _URL_PARTS_RE = re.compile(r"(?P<prefix>\w+://)(?P<host>\[[^\]]*\]|[^/:]*)(?P<re
 _HOST_NAME_RE = re.compile(r"(?=.{1,80}\Z)([\w-]+\.)+[A-Za-z]{2,}\.?", re.ASCII)
 _STANDBY_TEXT = "a standby is an endpoint with a higher priority number"
 _CHECKS_SHOWN_MAX = 4
+_NO_CHECK_WORDS = ("none", "off", "no", "false", "disabled")
 _PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
 _SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
 SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
@@ -71,6 +72,23 @@ def reject_url_as_address(entry: Mapping[str, object]) -> None:
     corrected = {"monitor" if key == "address" else key: value for key, value in entry.items()}
     advice = f"write {entry_text(corrected) or '{ monitor = URL, ... }'}"
     raise InvalidValue(f"a URL belongs in monitor, not in address; {advice}")
+
+
+def reject_disabled_check(entry: Mapping[str, object]) -> None:
+    """Raise `InvalidValue` with the corrected endpoint if its ``monitor`` asks for no check."""
+    monitor = entry.get("monitor")
+    if not isinstance(monitor, str | bool) or str(monitor).lower() not in _NO_CHECK_WORDS:
+        return
+    address = first_host(entry.get("address")) or _EXAMPLE_ADDRESS
+    other_keys = {key: value for key, value in entry.items() if key not in ("monitor", "address")}
+    unchecked = {"monitor": f"none://{_url_host(address)}:80"}
+    corrected = entry_text({**unchecked, **other_keys}) or entry_text(unchecked)
+    fallback = address if is_ip_address(address) else _url_host(address)
+    raise InvalidValue(
+        f"monitor takes a URL; for an endpoint that always counts as up, write {corrected}. For a "
+        "last resort that is published only while all endpoints are down, remove this endpoint, "
+        f'and set when-all-down = "fallback" and fallback = ["{fallback}"]'
+    )
 
 
 def standby_entry(host: str) -> str:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.errors import KeyPath, Origin, ProblemCollector
 from dnslb.config.syntax.toml import FromFile, TomlDocument
-from dnslb.config.tables.endpoint_advice import standby_entry
+from dnslb.config.tables.endpoint_advice import reject_disabled_check, standby_entry
 from dnslb.config.tables.endpoint_entries import (
     URL_LENGTH_MAX,
     EntryAddress,
@@ -287,6 +287,7 @@ def _validate(reference: Reference, entries: Sequence[ServerEntry]) -> None:
     if reference.url:
         written["monitor"] = reference.url
     reject_unknown_keys(written)
+    reject_disabled_check(written)
     if 0 < len(reference.url) <= URL_LENGTH_MAX:
         normalize_url(reference.url)  # Its advice on a missing port then has the name.
     for entry in entries:

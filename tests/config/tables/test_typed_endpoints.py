@@ -55,3 +55,18 @@ def test_standby_advice_repeats_no_secret(loader: ConfigLoader, url: str) -> Non
     problems = loader.problems(f'{TABLE}endpoints = ["{url}"]\nstandby = ["192.0.2.2"]')
     assert "{ monitor = URL, priority = 1 }" in str(problems)
     assert "s3cret" not in str(problems)
+
+
+@pytest.mark.parametrize("value", ['"none"', '"off"', "false"])
+@pytest.mark.parametrize(("address", "host"), [("192.0.2.9", "192.0.2.9"), ("web2", "{web2}")])
+def test_disabled_check_shows_the_none_url_and_the_fallback(
+    loader: ConfigLoader, value: str, address: str, host: str
+) -> None:
+    template = f'{GROUP}{TABLE}endpoints = ["web1", @]\n'
+    typed = f'{{ address = "{address}", priority = 1, monitor = {value} }}'
+    (problem,) = loader.problems(template.replace("@", typed))
+    entry = f'{{ monitor = "none://{host}:80", priority = 1 }}'
+    settings = ['when-all-down = "fallback"', f'fallback = ["{host}"]']
+    assert all(text in problem for text in (entry, *settings))
+    assert loader.problems(template.replace("@", entry)) == []
+    assert loader.problems(template.replace("@", "") + "\n".join(settings)) == []
