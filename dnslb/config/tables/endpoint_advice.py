@@ -74,6 +74,34 @@ def reject_url_as_address(entry: Mapping[str, object]) -> None:
     raise InvalidValue(f"a URL belongs in monitor, not in address; {advice}")
 
 
+def reject_bare_host_name(entry: object, path: object, *, is_cname: bool) -> None:
+    """Raise `InvalidValue` with the correction if an endpoint has a host name as its address.
+
+    ``path`` is the value of the load balancer's key of that name.
+    """
+    table = entry if isinstance(entry, dict) else {"address": entry}
+    if not is_host_name(host := table.get("address")):
+        return
+    if "monitor" in table:
+        setting = "" if is_cname else ', and set record = "CNAME" in the load balancer\'s table'
+        raise InvalidValue(
+            "address takes an IP address; to publish a host name as a CNAME, write "
+            f'target = "{host}" instead{setting}'
+        )
+    url = f"https://{host}{_matching_text(_PATH_RE, path) or '/'}"
+    other_keys = {key: value for key, value in table.items() if key != "address"}
+    corrected = entry_text({"monitor": url, **other_keys}) if other_keys else f'"{url}"'
+    message = f"a host name needs a URL; write {corrected or '{ monitor = URL, ... }'}"
+    if not is_cname:
+        message += (
+            ". dnslb then publishes the host's addresses; to publish its name instead, also "
+            'set record = "CNAME" in the load balancer\'s table'
+        )
+        if path is not None:
+            message += ", and remove path"
+    raise InvalidValue(message)
+
+
 def reject_disabled_check(entry: Mapping[str, object]) -> None:
     """Raise `InvalidValue` with the corrected endpoint if its ``monitor`` asks for no check."""
     monitor = entry.get("monitor")

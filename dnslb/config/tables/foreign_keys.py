@@ -260,6 +260,7 @@ _SERVER_LIST_KEYS = (
     "upstreams",
 )
 _CHECK_KEYS = ("check", "checktype", "healthcheck", "protocol", "scheme")
+_RECORD_TYPE_KEYS = ("kind", "recordtype", "rrtype", "rtype", "type")
 _PORT_KEYS = ("checkport", "healthcheckport", "port")
 _POSSIBLE_CHECK_KEYS = ("kind", "mode", "probe", "service", "type")
 """Keys that choose the check only if their value is a scheme."""
@@ -337,11 +338,19 @@ def find_endpoint_settings(lb_table: Mapping[str, object]) -> Iterator[tuple[str
     for key, value in lb_table.items():
         if key in ("record", "type") and value in ("A", "AAAA", "a", "aaaa"):
             yield key, record_type_advice(_example_host(lb_table), str(value).upper())
+        elif _asks_for_cname(key, value):
+            yield key, 'unknown load balancer key; to publish a CNAME, write record = "CNAME"'
         elif _normalize(key) in _SERVER_LIST_KEYS:
             yield key, "unknown load balancer key; list the servers as endpoints = [...]"
         elif hint := endpoint_setting_hint(key, lb_table):
             note = f". {METRICS_PORT_NOTE}" if key == "port" else ""
             yield key, f"unknown load balancer key{hint}{note}"
+
+
+def _asks_for_cname(key: str, value: object) -> bool:
+    word = _normalize(key)
+    is_cname_value = isinstance(value, str) and value.upper() == "CNAME"
+    return word == "cname" or (word in _RECORD_TYPE_KEYS and is_cname_value)
 
 
 def endpoint_setting_hint(key: str, table: Mapping[str, object]) -> str:

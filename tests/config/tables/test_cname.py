@@ -49,7 +49,8 @@ def test_commands_select_a_target_without_its_final_dot(loader: ConfigLoader, te
         (TABLE_HEADER + ONE_ENDPOINT + 'fallback = ["192.0.2.1"]', "the CNAME stays"),
         (TABLE_HEADER + ONE_ENDPOINT + "hold = true", "keeps no idle connection"),
         (TABLE_HEADER + ONE_ENDPOINT + 'path = "/up"', "put the path in each endpoint's URL"),
-        (TABLE_HEADER + 'endpoints = ["a.cdn.example"]', "a URL with a host name"),
+        (TABLE_HEADER + 'endpoints = ["a.cdn.example"]', 'write "https://a.cdn.example/"'),
+        (TABLE_HEADER + 'endpoints = ["192.0.2.1"]', "a URL with a host name"),
         (TABLE_HEADER + 'endpoints = ["https://192.0.2.1/"]', "cannot point to the address"),
         (TABLE_HEADER + 'endpoints = [{ address = "192.0.2.1" }]', "address cannot be used"),
         (

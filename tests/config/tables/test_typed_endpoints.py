@@ -70,3 +70,41 @@ def test_disabled_check_shows_the_none_url_and_the_fallback(
     assert all(text in problem for text in (entry, *settings))
     assert loader.problems(template.replace("@", entry)) == []
     assert loader.problems(template.replace("@", "") + "\n".join(settings)) == []
+
+
+@pytest.mark.parametrize("record", ["", 'record = "CNAME"\n'])
+@pytest.mark.parametrize(
+    ("typed", "correction"),
+    [
+        ('"a.cdn.example"', '"https://a.cdn.example/health"'),
+        (
+            '{ address = "b.cdn.example", priority = 1 }',
+            '{ monitor = "https://b.cdn.example/health", priority = 1 }',
+        ),
+    ],
+)
+def test_host_name_shows_its_url_and_the_cname_setting(
+    loader: ConfigLoader, record: str, typed: str, correction: str
+) -> None:
+    problems = loader.problems(f'{TABLE}{record}endpoints = [{typed}]\npath = "/health"')
+    (problem,) = (p for p in problems if "endpoints[0]" in p)
+    assert ("remove path" in problem) == (not record)
+    assert correction in problem
+    assert ('set record = "CNAME"' in problem) == (not record)
+    assert loader.problems(f"{TABLE}{record}endpoints = [{correction}]") == []
+
+
+def test_host_name_beside_a_monitor_shows_the_cname_target(loader: ConfigLoader) -> None:
+    text = f'{TABLE}endpoints = [{{ monitor = "tcp://192.0.2.1:80", address = "b.cdn.example" }}]\n'
+    (problem,) = loader.problems(text)
+    assert 'target = "b.cdn.example"' in problem
+    assert 'record = "CNAME"' in problem
+    assert loader.problems(text.replace("address", "target") + 'record = "CNAME"') == []
+
+
+@pytest.mark.parametrize("line", ['type = "CNAME"', 'record_type = "cname"', "cname = true"])
+def test_cname_as_a_type_shows_the_record_key(loader: ConfigLoader, line: str) -> None:
+    text = f'{TABLE}endpoints = ["https://a.cdn.example/"]\n'
+    (problem,) = loader.problems(text + line)
+    assert problem.endswith('write record = "CNAME"')
+    assert loader.problems(text + 'record = "CNAME"') == []
