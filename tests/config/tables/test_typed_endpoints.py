@@ -108,3 +108,11 @@ def test_cname_as_a_type_shows_the_record_key(loader: ConfigLoader, line: str) -
     (problem,) = loader.problems(text + line)
     assert problem.endswith('write record = "CNAME"')
     assert loader.problems(text + 'record = "CNAME"') == []
+
+
+def test_dns_check_with_options_says_to_remove_them(loader: ConfigLoader) -> None:
+    url = "dns://192.0.2.1/example.org"
+    (problem,) = loader.problems(f'{TABLE}endpoints = ["{url}?type=SOA&key=s3cret"]')
+    assert 'always queries A records; remove the "?" and all that follows it' in problem
+    assert "s3cret" not in problem
+    assert loader.problems(f'{TABLE}endpoints = ["{url}"]') == []
