@@ -14,6 +14,7 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import read_secret, world_readable_warning
 from dnslb.config.tables import split_horizon
 from dnslb.config.tables.client_certificate import read_client_certificate
+from dnslb.config.tables.endpoint_advice import is_host_name
 from dnslb.config.tables.foreign_keys import foreign_key_hint, without_filler_words
 from dnslb.config.tables.http_options import (
     AUTHORIZATION_HEADER,
@@ -355,7 +356,16 @@ class OptionReader:
             elif lb_key.owner in requirements_by_owner:
                 applicable_checks, reason = requirements_by_owner[lb_key.owner]
                 if not applicable_checks:
-                    self.problems.warn(origin.where(key), f"has no effect{reason}")
+                    hint = _server_name_hint(key, table, check_kinds)
+                    self.problems.warn(origin.where(key), f"has no effect{reason}{hint}")
+
+
+def _server_name_hint(key: str, table: Mapping[str, object], check_kinds: Collection[str]) -> str:
+    """Return a hint if ``key`` was meant to name the certificate of a tls check; or ""."""
+    if key != "host-header" or "tls" not in check_kinds or "server-name" in table:
+        return ""
+    name = table[key] if is_host_name(table[key]) else "NAME"
+    return f'; for the name that a tls:// check verifies, write server-name = "{name}" instead'
 
 
 def _are_valid_status_ranges(codes: tuple[int, ...]) -> bool:

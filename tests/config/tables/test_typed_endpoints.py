@@ -116,3 +116,12 @@ def test_dns_check_with_options_says_to_remove_them(loader: ConfigLoader) -> Non
     assert 'always queries A records; remove the "?" and all that follows it' in problem
     assert "s3cret" not in problem
     assert loader.problems(f'{TABLE}endpoints = ["{url}"]') == []
+
+
+def test_host_header_of_a_tls_check_shows_server_name(loader: ConfigLoader) -> None:
+    text = f'{TABLE}endpoints = ["tls://192.0.2.1:636"]\n'
+    correction = 'server-name = "ldap.example.org"'
+    warnings = loader.warnings(text + 'host-header = "ldap.example.org"')
+    (warning,) = (w for w in warnings if "host-header" in w)
+    assert f"write {correction} instead" in warning
+    assert loader.warnings(text + correction) == [w for w in warnings if w != warning]
