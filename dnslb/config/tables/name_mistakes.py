@@ -15,6 +15,13 @@ from dnslb.model.names import is_ip_address
 from dnslb.model.typo_hints import typo_hint
 
 DNS_LABELS_MAX = 127
+_SPLIT_HORIZON_ADVICE = (
+    "For split-horizon DNS, move each provider's keys into its own table, such as "
+    '[provider.inside] with type = "bind" and [provider.outside] with type = "cloudflare". '
+    "Then give each endpoint its address at the providers that publish it, as in "
+    '{ monitor = "tcp://10.0.0.1:443", address = { inside = "10.0.0.1", outside = "192.0.2.1" } }; '
+    'see "One zone at several providers" in docs/reference/configuration.md'
+)
 
 
 class UnquotedName(NamedTuple):
@@ -64,6 +71,21 @@ def _is_lb_key(key: str, value: object) -> bool:
 
 def _is_endpoints_typo(key: str) -> bool:
     return bool(typo_hint(key, ("endpoints",)))
+
+
+def table_array_error(key: str, lb_value: object) -> str:
+    """Return an error if ``[[lb.NAME]]``, an endpoint, is used as a name's table; or ""."""
+    if not isinstance(lb_value, list):
+        return ""
+    tables = [entry for entry in lb_value if isinstance(entry, dict)]
+    has_provider = any("provider" in table for table in tables)
+    if not has_provider and not any("endpoints" in table for table in tables):
+        return ""
+    header = f"[lb.{toml_value(key)}]"
+    message = f"a name has one table for all its endpoints; write {header}, with single brackets"
+    if has_provider or len(tables) > 1:
+        return f"{message}. {_SPLIT_HORIZON_ADVICE}"
+    return message
 
 
 def key_as_name_warning(key: str, endpoints: object) -> str:

@@ -125,3 +125,29 @@ def test_host_header_of_a_tls_check_shows_server_name(loader: ConfigLoader) -> N
     (warning,) = (w for w in warnings if "host-header" in w)
     assert f"write {correction} instead" in warning
     assert loader.warnings(text + correction) == [w for w in warnings if w != warning]
+
+
+@pytest.mark.parametrize("provider", ["", 'provider = "bind"\n'])
+def test_repeated_table_shows_split_horizon(loader: ConfigLoader, provider: str) -> None:
+    table = f'[[lb."www.example.org"]]\n{provider}endpoints = ["192.0.2.1"]\n'
+    (problem,) = loader.problems(table * 2)
+    entry = (
+        '{ monitor = "tcp://10.0.0.1:443", '
+        'address = { inside = "10.0.0.1", outside = "192.0.2.1" } }'
+    )
+    assert all(text in problem for text in (entry, "[provider.inside]", "[provider.outside]"))
+    providers = "".join(
+        f'[provider.{name}]\ntype = "powerdns"\npowerdns-key = "not-a-real-key"\n'
+        f'powerdns-url = "https://{name}.example.org"\n'
+        for name in ("inside", "outside")
+    )
+    assert loader.problems(f'owner-id = "o"\n{providers}{TABLE}endpoints = [{entry}]') == []
+
+
+def test_one_table_in_double_brackets_shows_single_brackets(loader: ConfigLoader) -> None:
+    (problem,) = loader.problems('[[lb."www.example.org"]]\nendpoints = ["192.0.2.1"]')
+    assert problem.endswith('write [lb."www.example.org"], with single brackets')
+
+
+def test_endpoints_in_double_brackets_stay_valid(loader: ConfigLoader) -> None:
+    assert loader.problems('[[lb."www.example.org"]]\naddress = "192.0.2.1"') == []
