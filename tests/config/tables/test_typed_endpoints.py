@@ -151,3 +151,9 @@ def test_one_table_in_double_brackets_shows_single_brackets(loader: ConfigLoader
 
 def test_endpoints_in_double_brackets_stay_valid(loader: ConfigLoader) -> None:
     assert loader.problems('[[lb."www.example.org"]]\naddress = "192.0.2.1"') == []
+
+
+@pytest.mark.parametrize("line", ["verify = false", "verify_cert = false", "self-signed = true"])
+def test_disabled_verification_shows_ca(loader: ConfigLoader, line: str) -> None:
+    (problem,) = loader.problems(f'{TABLE}endpoints = ["192.0.2.1"]\n{line}')
+    assert "for a self-signed or private one, set ca to that certificate" in problem
