@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.text import join_words
+from dnslb.config.octodns_advice import octodns_key_hint
 from dnslb.config.provider_sections import PROVIDER_TYPES
 from dnslb.config.syntax.flag_types import flags_of
 from dnslb.config.syntax.key_spelling import key_words
@@ -16,7 +17,7 @@ def with_provider_keys(key: str, hint: str) -> str:
     provider = next(iter(key_words(key)), "")
     section = PROVIDER_TYPES.get(provider)
     if section is None or not (keys := [flag.key for flag in flags_of(section)]):
-        return hint
+        return octodns_key_hint(key) or hint
     if provider in _PROVIDERS_THAT_FIND_ZONES and {"zone", "zones"} & set(key_words(key)):
         zones = next(flag for flag in flags_of(section) if flag.key == f"{provider}-zones")
         return (

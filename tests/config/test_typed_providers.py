@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import tomllib
+
 import pytest
 
+from dnslb.cli.init.hosted_services import DNS_SERVICES, HostedDnsService
 from tests.config.loading import ConfigLoader
 
+OCTODNS_SERVICES = [service for service in DNS_SERVICES if service.octodns_class_name]
 ROUTE53 = 'owner-id = "o"\nprovider = "route53"\n'
 
 
@@ -24,3 +29,27 @@ def test_cloudflare_zone_id_is_optional(loader: ConfigLoader) -> None:
     (problem,) = loader.problems('cloudflare-zone-id = "0123"')
     assert "you can usually remove this key" in problem
     assert "set cloudflare-zones to" in problem
+
+
+@pytest.mark.parametrize("template", ['provider = "@"\n', '[provider.a]\ntype = "@"\n'])
+@pytest.mark.parametrize("service", OCTODNS_SERVICES, ids=lambda service: service.title)
+def test_hosted_service_shows_the_settings_that_init_writes(
+    loader: ConfigLoader, service: HostedDnsService, template: str
+) -> None:
+    template = f'owner-id = "o"\n{template}'
+    (problem,) = loader.problems(template.replace("@", service.title))
+    lines = "\n".join(re.findall(r'octodns-class = ".*?"|octodns = \{.*?\}', problem))
+    zones = {} if service.lists_zones else {"dnslb-zones": ["example.org"]}
+    assert tomllib.loads(lines) == {
+        "octodns-class": service.octodns_class_name,
+        "octodns": {**service.class_args, **zones},
+    }
+    environ = dict.fromkeys(re.findall(r"env:(\w+)", lines), "not-a-real-secret")
+    assert loader.problems(template.replace("@", "octodns") + lines, environ=environ) == []
+
+
+@pytest.mark.parametrize("key", ["hetzner-token", "digital_ocean_token"])
+def test_key_of_a_hosted_service_shows_the_octodns_table(loader: ConfigLoader, key: str) -> None:
+    (problem,) = loader.problems(f'{key} = "s3cret"')
+    assert 'octodns = { token = "env:' in problem
+    assert "s3cret" not in problem

@@ -135,9 +135,16 @@ SECRET: ValueKind[Any] = ValueKind(
 )
 
 
-def choice(*choices: str) -> ValueKind[str]:
+def choice(*choices: str, explain_other: Callable[[str], None] | None = None) -> ValueKind[str]:
+    """Return the kind of a setting that takes one of these words.
+
+    ``explain_other`` gets any other word, and may raise `InvalidValue` with specific advice.
+    """
+
     def parse(text: str) -> str:
         if text not in choices:
+            if explain_other is not None:
+                explain_other(text)
             raise ValueError
         return text
 
