@@ -47,13 +47,20 @@ def load_on_prepared_host(loader: ConfigLoader, text: str) -> Config:
 
 def test_sample_is_short() -> None:
     lines = SAMPLE.splitlines()
-    assert len(lines) <= 70
+    assert len(lines) <= 74
     assert max(map(len, lines)) <= 100
 
 
 def test_sample_loads_without_warnings(loader: ConfigLoader) -> None:
     config = load_on_prepared_host(loader, SAMPLE)
-    assert (len(config.loadbalancers), config.warnings) == (6, ())
+    assert (len(config.loadbalancers), config.warnings) == (7, ())
+
+
+def test_sample_shows_status_codes_required_https_and_a_cname() -> None:
+    tables = tomllib.loads(SAMPLE)["lb"]
+    assert "expect" in tables["api.example.org"]
+    assert tables["api.example.org"]["endpoints"][0].startswith("https://")
+    assert tables["cdn.example.org"]["record"] == "CNAME"
 
 
 def test_every_alternative_is_found() -> None:
