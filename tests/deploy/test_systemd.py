@@ -128,6 +128,11 @@ def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
         assert unit.single_service_value("Restart") == "on-failure"
 
 
+def test_units_keep_running_if_the_oom_killer_ends_a_child_process() -> None:
+    for name in UNITS:
+        assert SystemdUnit.read(name).single_service_value("OOMPolicy") == "continue"
+
+
 def test_units_get_more_cpu_than_other_services() -> None:
     for name in UNITS:
         unit = SystemdUnit.read(name)
