@@ -5,6 +5,7 @@
     ├── InvalidValue                permanent: a constructor or parser rejects a value
     ├── PlanRefused                 permanent: a plan failed its safety check
     ├── CommandRefused              an operator command was rejected
+    │   ├── InstanceStarting        retry once every name has been evaluated
     │   ├── NotLeader               send it to the leader instead
     │   └── NoLeader                retry after a leader is elected
     │       └── InstanceStopping    this instance is stopping
@@ -78,6 +79,10 @@ class PlanRefused(DnslbError):
 
 class CommandRefused(DnslbError):
     """An operator command was rejected; nothing was changed."""
+
+
+class InstanceStarting(CommandRefused):
+    """A request needs every name, and this instance has not evaluated them all yet."""
 
 
 class ConfirmationRequired(CommandRefused):

@@ -30,6 +30,7 @@ from dnslbctl.errors import (
     Failed as Failed,
     NoLeader as NoLeader,
     Refused as Refused,
+    Starting as Starting,
     Unfinished as Unfinished,
     Unreached as Unreached,
 )
@@ -624,6 +625,8 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
         return Elsewhere(message, socket=str(fields.get("socket")))
     if kind == "not-found" and message.startswith(f"{UNKNOWN_PATH_PREFIX}{PREFIX}/"):
         return Refused(f"{message}; the daemon may be older than this dnslbctl")
+    if kind == "starting":
+        return Starting(message)
     if kind == "denied":
         return Denied(message)
     if sentence_list:

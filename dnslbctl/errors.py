@@ -20,6 +20,10 @@ class Unfinished(Refused):
     """A valid command did not reach its result, for example because its wait timed out."""
 
 
+class Starting(Refused):
+    """The request needs every name, and the daemon has not evaluated them all yet."""
+
+
 class Denied(Refused):
     """The client lacks the permission for the request."""
 

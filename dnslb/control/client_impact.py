@@ -103,6 +103,8 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
     if _alert_subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
+    if not status.has_all_names:
+        yield f"dnslb has yet to evaluate {plural(status.unevaluated_count, 'name')}"
     yield from _describe_unknown_names(status, lbs)
     if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _describe_uncertain_records(status)

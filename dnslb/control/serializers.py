@@ -47,6 +47,7 @@ from dnslb.model.votes.health import UNKNOWN, Report
 
 UNHEALTHY_SHOWN_MAX = 20
 _OmittedIfEmpty = Literal[
+    "names_awaiting_evaluation",
     "names_awaiting_checks",
     "names_awaiting_up_after",
     "removed_addresses",
@@ -113,7 +114,7 @@ def status_message(
         "dry_run": status.dry_run,
         "uptime_seconds": round(now.boot - instance_info.start_time.boot, 3),
         "port": instance_info.port,
-        "loadbalancers": _count_by_state(lbs),
+        "loadbalancers": _count_by_state(lbs, status.unevaluated_count),
         "pending_changes": change_states.count("pending") + change_states.count("applying"),
         "held_changes": change_states.count("held"),
         "withdrawing": sum(map(_is_withdrawing, lbs)),
@@ -134,7 +135,7 @@ def status_message(
             "living": sum(view.healthy_count for view in lbs),
         },
         "published_addresses": sum(len(view.published or ()) for view in lbs),
-        "unread_names": sum(view.published is None for view in lbs),
+        "unread_names": sum(view.published is None for view in lbs) + status.unevaluated_count,
         "troubled": [lb_summary_message(view) for view in unhealthy_lbs[:UNHEALTHY_SHOWN_MAX]],
         "agents": [agent_message(agent, now) for agent in status.agents],
         "zones": [zone_message(zone) for zone in status.zones.values()],
@@ -147,6 +148,7 @@ def status_message(
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
         "incidents": [incident_message(incident) for incident in status.incidents],
+        "names_awaiting_evaluation": status.unevaluated_count,
         "names_awaiting_checks": sum(view.awaits_page_checks for view in lbs),
         "names_awaiting_up_after": sum(view.only_awaits_up_after for view in unhealthy_lbs),
         "removed_addresses": len(removed_addresses(status)),
@@ -160,14 +162,16 @@ def status_message(
     return message
 
 
-def _count_by_state(lbs: list[LoadBalancerView]) -> messages.LoadBalancerCounts:
+def _count_by_state(
+    lbs: list[LoadBalancerView], unevaluated_count: int
+) -> messages.LoadBalancerCounts:
     states = [view.state for view in lbs]
     return {
-        "total": len(lbs),
+        "total": len(lbs) + unevaluated_count,
         "healthy": states.count("healthy"),
         "degraded": states.count("degraded"),
         "down": states.count("down"),
-        "unknown": states.count("unknown"),
+        "unknown": states.count("unknown") + unevaluated_count,
     }
 
 

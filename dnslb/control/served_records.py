@@ -41,7 +41,7 @@ def _dns_state(status: Status) -> messages.DnsState:
     lbs = status.loadbalancers.values()
     zones = status.zones.values()
     is_written = not any(change.state in ("pending", "applying") for change in status.changes)
-    if not is_written or any(lb.published is None for lb in lbs):
+    if not (is_written and status.has_all_names) or any(lb.published is None for lb in lbs):
         return "unwritten"
     if any(zone.error is not None for zone in zones):
         return "unwritten"

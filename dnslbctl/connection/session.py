@@ -14,12 +14,14 @@ from dnslbctl import cli
 from dnslbctl.client import (
     MEMBERS_MAX,
     Client,
+    Deadline,
     RemoteClient,
     Reply,
     find_leader,
     find_members,
     split_address,
 )
+from dnslbctl.connection.startup_wait import query_when_started
 from dnslbctl.text import output, streams
 from dnslbctl.text.local_time import read_local, to_local
 from dnslbctl.text.output import Terminal
@@ -189,7 +191,8 @@ class CommandSession:
 
     def get(self, target: str) -> Reply:
         """Send a GET request, and warn on standard error if the response is stale or partial."""
-        reply = self.client().get(target)
+        client = self.client()
+        reply = query_when_started(client, lambda: client.get(target), Deadline(client.timeout_s))
         reply.at = self.display_time(reply.at)
         self.stale_data_warning = reply.stale and f"this data may be out of date: {reply.stale}"
         self.missing_data_warning = reply.missing

@@ -69,6 +69,14 @@ def is_health_unknown(status: messages.Status) -> bool:
     return not status["endpoints"]["living"] and lb_counts["unknown"] > 0 and not lb_counts["down"]
 
 
+def describe_evaluation(status: messages.Status) -> str:
+    """Return how many names the daemon has evaluated, or "" once it has evaluated them all."""
+    if not (waiting_count := status.get("names_awaiting_evaluation")):
+        return ""
+    total = status["loadbalancers"]["total"]
+    return f"dnslb has evaluated {total - waiting_count:,} of {count(total, 'name')}"
+
+
 def names_may_not_resolve(status: messages.Status) -> bool:
     """Return whether none of the name servers of some zone responds."""
     return any(zone.get("silent") for zone in status["zones"])
@@ -106,6 +114,8 @@ def _describe_alert_counts(status: messages.Status) -> str:
     nouns = {"critical": "critical alert", "warning": "warning"}
     count_texts = [count(levels.count(key), noun) for key, noun in nouns.items() if key in levels]
     text = f"{' and '.join(count_texts)}; see below." if count_texts else "See the alerts below."
+    if progress := describe_evaluation(status):
+        return f"{progress}. {text}"
     is_starting = status["gate"] and status["role"] == "leader"
     return f"Failover is waiting for the agents to report. {text}" if is_starting else text
 
@@ -116,6 +126,8 @@ def _health_headline(status: messages.Status) -> Headline | None:
     """
     tally = status["loadbalancers"]
     down_in_dns = status.get("dead_in_dns")
+    if progress := describe_evaluation(status):
+        return Headline("STARTING", "warn", f"{progress}.")
     if tally["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
     if waiting_count := status.get("names_awaiting_checks"):

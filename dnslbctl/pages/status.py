@@ -22,7 +22,12 @@ from dnslbctl.pages.alerts import (
     root_cause_alerts,
 )
 from dnslbctl.pages.changes import last_write, summarize_failover_times
-from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_resolve
+from dnslbctl.pages.headline import (
+    describe_evaluation,
+    headline,
+    is_health_unknown,
+    names_may_not_resolve,
+)
 from dnslbctl.pages.members import quorum_summary
 from dnslbctl.pages.servers import servers_summary, stop_rows
 from dnslbctl.pages.steering import steering_rows
@@ -181,7 +186,7 @@ def _endpoint_rows(
 
     The effect of the held changes is omitted if each has an alert of its own in `alerts`.
     """
-    if not status["endpoints"]["total"]:
+    if not status["endpoints"]["total"] or "names_awaiting_evaluation" in status:
         return []
     health_text = _format_endpoint_counts(status)
     records_text = dns_addresses_text(status)
@@ -351,6 +356,8 @@ def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
     if not alerts and status["leader"] is None:
         reason = "this is a dry run" if status["dry_run"] else "there is no leader"
         return [f"{terminal.symbol('warn')} DNS is not being updated: {reason}"]
+    if not alerts and (progress := describe_evaluation(status)):
+        return [f"{terminal.symbol('warn')} still starting: {progress}"]
     if not alerts:
         return [f"{terminal.symbol('good')} no action required"]
     return alerts_page(alerts, status["at"], terminal)

@@ -374,3 +374,38 @@ async def test_endpoint_search_yields_to_event_loop() -> None:
         ] == []
         nursery.cancel_scope.cancel()
     assert loop_iterations >= 100
+
+
+NAME_QUERIES = [
+    ("/v1/endpoints?lb=www.example.org", None),
+    ("/v1/servers", None),
+    ("/v1/drains", None),
+    ("/v1/why/www.example.org", None),
+    ("/v1/preview", {"orders": [[{"kind": "drain", "subjects": ["192.0.2.1"], "reason": "x"}]]}),
+]
+
+
+@pytest.mark.parametrize(("target", "body"), NAME_QUERIES)
+async def test_query_about_names_waits_until_all_are_evaluated(
+    autojump_clock: trio.testing.MockClock, nursery: trio.Nursery, target: str, body: object
+) -> None:
+    operations = FakeOperations(make_status(unevaluated_count=2))
+    status_code, error = await call_api(operations, target, body)
+    assert (status_code, error["kind"]) == (503, "starting")
+
+    async def finish_starting() -> None:
+        await trio.sleep(5)
+        operations.set_status(STATUS)
+
+    nursery.start_soon(finish_starting)
+    response = await call_api(operations, target, body)
+    assert response == await call_api(FakeOperations(STATUS), target, body)
+    assert response[0] == 200
+
+
+async def test_leader_gives_no_stop_advice_before_all_names_are_evaluated(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    handlers = make_handlers(FakeOperations(make_status(unevaluated_count=2)))
+    with pytest.raises(CommandRefused, match="still starting"):
+        await handlers.serve_forwarded_read("/v1/drains", {})

@@ -93,6 +93,9 @@ class Daemon:
         self._thread.join(10)
         assert not self._thread.is_alive()
 
+    def set_status(self, status: Status) -> None:
+        trio.from_thread.run_sync(self.fake_ops.set_status, status, trio_token=self._trio_token)
+
     def emit_event_soon(self, entry: object) -> None:
         assert self._trio_token is not None
         self._trio_token.run_sync_soon(self.fake_ops.append_log, entry)  # type: ignore[arg-type]

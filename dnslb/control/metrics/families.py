@@ -336,6 +336,12 @@ def _make_per_endpoint_getter(
     return get_values_by_endpoint
 
 
+def _lb_state_counts(scrape: _Scrape) -> dict[str, float]:
+    counts = _count_by((lb.state for lb in scrape.lbs), LB_STATES)
+    counts["unknown"] += scrape.status.unevaluated_count
+    return counts
+
+
 def _health_state_counts(scrape: _Scrape) -> dict[str, float] | None:
     counts = scrape.status.health_counts
     return None if counts is None else {state: counts.get(state, 0) for state in VOTE_STATES}
@@ -508,7 +514,7 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_loadbalancers",
         "Load balancers by state.",
-        lambda s: _count_by((lb.state for lb in s.lbs), LB_STATES),
+        _lb_state_counts,
         labels=("state",),
     ),
     _gauge(

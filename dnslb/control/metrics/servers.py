@@ -41,6 +41,8 @@ class ServerFiguresCache:
         self._figures = NO_SERVERS
 
     async def get(self, status: Status) -> ServerFigures:
+        if not status.has_all_names:
+            return NO_SERVERS
         # Views compare by identity.
         inputs = [*status.loadbalancers.values()], unstable_alerts(status)
         if inputs != self._inputs:

@@ -79,6 +79,9 @@ class DeployRig:
         self.lookups: dict[str, LookupResult[str]] = {}
         self.steered: dict[str, Any] = {}
         self.store_error = ""
+        self.zone = replace(VERIFIED_ZONE, confirmed_wall=0.0)
+        self.has_views = True
+        """Whether the status has the names; if not, they all await their first evaluation."""
         self._votes: dict[Monitor, int] = {}
         self.sim = ControllerSim(settings(), now=self._clock.now())
         if predecessor:
@@ -127,8 +130,10 @@ class DeployRig:
         for name in self.queued:
             views[name] = replace(views[name], awaits_page_checks=True)
         status = replace(self.sim.status, loadbalancers=views)
+        if not self.has_views:
+            status = replace(status, loadbalancers={}, unevaluated_count=len(views))
         changes = tuple(replace(c, published_wall=c.applied_wall) for c in status.changes)
-        zones = {VERIFIED_ZONE.name: replace(VERIFIED_ZONE, confirmed_wall=0.0)}
+        zones = {self.zone.name: self.zone}
         self.status.set(replace(status, at=now, changes=changes, zones=zones, steered=self.steered))
 
     async def keep_reporting(self) -> None:

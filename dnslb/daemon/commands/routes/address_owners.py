@@ -78,7 +78,8 @@ class AddressOwners:
         )
 
     def _prune(self, status: Status) -> None:
-        if all(lb.published is not None for lb in status.loadbalancers.values()):
+        views = status.loadbalancers.values()
+        if status.has_all_names and all(lb.published is not None for lb in views):
             needed = values_in_use(status).union(self.configured)
             self._set_last({a: server for a, server in self.last.items() if a in needed})
 

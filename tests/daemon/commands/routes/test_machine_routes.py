@@ -209,3 +209,11 @@ async def test_server_that_would_end_an_outage_must_not_stop(
         assert reply.ok == is_confirmed
         assert "do not stop" in reply.sentences[-1]
         assert (await rig.advice()).startswith("do not stop: it is needed to end the outage of www")
+
+
+async def test_last_owner_is_kept_while_names_await_evaluation(autojump_clock: MockClock) -> None:
+    async with leader(site("mail", MAIL1, MAIL2)) as rig:
+        rig.has_views = False
+        rig.load(site("mail", MAIL2), servers=WITHOUT_MAIL1)
+        await trio.sleep(750)
+        assert MAIL1 in rig.sim.state.facts.address_owners
