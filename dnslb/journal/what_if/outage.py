@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from dnslb.api.server_names import explain_unknown_server
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.errors import InvalidValue
+from dnslb.errors import HistoryUnavailable, InvalidValue
 from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.what_if.simulated_controller import (
@@ -61,7 +61,8 @@ def simulate_outage(
     """Simulate the failure of ``subjects``, starting from a reconstructed state.
 
     A subject is an endpoint, a site (``site:fra``) or an agent that stops reporting (``agent:a1``).
-    Raises `InvalidValue` for an unknown subject.
+    Raises `InvalidValue` for an unknown subject, and `HistoryUnavailable` if the instance had no
+    check results yet.
     """
     outage = _resolve_subjects(state, subjects)
     reports = list(state.fresh_reports)
@@ -69,6 +70,9 @@ def simulate_outage(
     _advance(simulation, reports, WARM_UP_S)
     start_wall = simulation.now.wall
     status = simulation.status
+    real_status, _ = state.status(wall_time)
+    if status.gate is not None and real_status.gate is not None:
+        raise HistoryUnavailable(f"cannot simulate an outage yet: {real_status.gate}")
     baseline_count = len(simulation.changes)
     old_alerts = {alert[:3] for alert in status.attention}
     held_ids = {change.id for change in status.changes if change.state == "held"}

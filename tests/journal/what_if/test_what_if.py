@@ -17,6 +17,7 @@ from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if import outage as outage_module, simulated_controller as simulation_module
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.many_names import NAME_COUNT, A, many_names_sim
 from tests.journal.recorded import attach_recorder, run_random_faults
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
@@ -194,3 +195,19 @@ def test_missing_configuration_error_names_the_flag(command, monkeypatch) -> Non
 def test_invalid_since_time_is_rejected(run_command) -> None:
     with pytest.raises(DnslbError, match="--since: invalid time 'soon'"):
         run_command(replay, "--since", "soon")
+
+
+@pytest.mark.slow
+def test_outage_is_simulated_during_a_start_only_once_the_checks_have_results(tmp_path) -> None:
+    starting = attach_recorder(many_names_sim(), tmp_path).start()
+
+    def simulate_now() -> outage_module.SimulatedOutage:
+        starting.wait(1)
+        state = JournalArchive(tmp_path).state_at(starting.now.wall)
+        return outage_module.simulate_outage(state, starting.now.wall, [A])
+
+    with pytest.raises(DnslbError, match="cannot simulate an outage yet: DNS updates wait"):
+        simulate_now()
+    starting.vote_all("up")
+    assert len(simulate_now().changes) == NAME_COUNT
+    assert not starting.status.has_all_names
