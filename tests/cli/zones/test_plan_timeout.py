@@ -9,6 +9,7 @@ import trio
 from dnslb.cli.zones.plan import OBSERVE_TIMEOUT_S, wait_until_observed
 from dnslb.net.watchable import Watchable
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.many_names import NAME_COUNT, many_names_sim
 
 NAME = "www.example.org"
 
@@ -35,3 +36,26 @@ async def test_only_page_checks_on_schedule_extend_the_timeout(
         await wait_until_observed(instance, timeout)
 
     assert timeout.cancelled_caught is not is_on_schedule
+
+
+async def test_plan_of_many_names_waits_for_a_slow_provider(nursery, autojump_clock):
+    sim = many_names_sim().start()
+    sim.vote_all("up")
+    parts = SimpleNamespace(settings=SimpleNamespace(current=sim.settings))
+    instance = SimpleNamespace(status=Watchable(sim.status), parts=parts)
+
+    async def read_the_zone_slowly():
+        for _ in range(12):
+            await trio.sleep(1)
+            sim.wait(1)
+            instance.status.set(sim.status)
+        sim.finish_read()
+        sim.wait(1)
+        instance.status.set(sim.status)
+
+    nursery.start_soon(read_the_zone_slowly)
+    with trio.fail_after(OBSERVE_TIMEOUT_S) as timeout:
+        await wait_until_observed(instance, timeout)
+
+    views = instance.status.value.loadbalancers.values()
+    assert sum(view.published is not None for view in views) == NAME_COUNT
