@@ -20,7 +20,7 @@ import trio
 from dnslb.api.text import plural
 from dnslb.errors import FenceLost, OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.cname import CNAME
-from dnslb.model.dns.readiness import Blocker, Caveat
+from dnslb.model.dns.readiness import Blocker, Caveat, WriteBlocked
 from dnslb.model.dns.records import (
     Capabilities,
     Change,
@@ -62,6 +62,7 @@ from dnslb.providers.bind.reader import (
     TransferTooLarge,
     interpret_response,
     read_by_axfr,
+    unconfirmed_blocker,
     with_checkpoints,
 )
 from dnslb.providers.bind.recent_readings import NAMES_MIN
@@ -152,6 +153,8 @@ class Rfc2136Provider(
         )
         # By zone: the names that belonged to another zone at their last read, with the reason.
         self._names_in_other_zones: dict[str, dict[str, str]] = {}
+        # By zone: the RRsets that could not be confirmed at their last read.
+        self._unconfirmed_keys: dict[str, set[RRsetKey]] = {}
         self._axfr_retry_mono: dict[str, float] = {}
         self._denials: dict[str, dict[RRsetKey, Blocker]] = {}
         # The zones whose last search for denied RRsets was cut short for a failover.
@@ -170,6 +173,7 @@ class Rfc2136Provider(
     def _clear_caches(self) -> None:
         """Discard everything that was cached about the previous server."""
         self._names_in_other_zones.clear()
+        self._unconfirmed_keys.clear()
         self._axfr_retry_mono.clear()
         self._denials.clear()
         self._signing_monitor.reset()
@@ -248,6 +252,7 @@ class Rfc2136Provider(
         wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
         if (signing_blocker := self._signing_monitor.blocker_for_zone(zone)) is not None:
             blockers_by_key = block_names(names, signing_blocker) | blockers_by_key
+        blockers_by_key = self._track_unconfirmed(zone, results) | blockers_by_key
         cached_reasons_by_name = self._names_in_other_zones.setdefault(zone, {})
         for name in names & cached_reasons_by_name.keys():
             del cached_reasons_by_name[name]
@@ -263,6 +268,19 @@ class Rfc2136Provider(
             blockers=with_cname_blockers(blockers_by_key, alias_names, conflicts.get),
             wildcards=wildcards,
         )
+
+    def _track_unconfirmed(self, zone: str, results: ObservedRecords) -> dict[RRsetKey, Blocker]:
+        """Remember the RRsets that a read could not confirm, and return a blocker for each."""
+        old_keys = self._unconfirmed_keys.pop(zone, ())
+        if (
+            keys := {key for key in old_keys if key.name not in results.rtypes}
+            | results.unconfirmed
+        ):
+            self._unconfirmed_keys[zone] = keys
+        blocker = unconfirmed_blocker(self._client.server, zone)
+        # A CNAME decides whether the name can have any other record.
+        alias_names = [key.name for key in results.unconfirmed if key.rtype == CNAME]
+        return dict.fromkeys(results.unconfirmed, blocker) | block_names(alias_names, blocker)
 
     async def _find_denials(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
         """Return those RRsets in ``keys`` that the server does not allow dnslb to change, each with
@@ -299,8 +317,9 @@ class Rfc2136Provider(
         rtypes_by_name = dict.fromkeys(sorted(names), ADDRESS_TYPES)
         observed_records = await self._read_by_transfer(zone, rtypes_by_name)
         if observed_records is None:
-            return await self._reader.read_records(zone, rtypes_by_name)
-        await self._reader.confirm_records(zone, observed_records)
+            observed_records = await self._reader.query_records(zone, rtypes_by_name)
+        known_unconfirmed = self._unconfirmed_keys.get(zone, ())
+        await self._reader.confirm_records(zone, observed_records, known_unconfirmed)
         return observed_records
 
     async def _read_by_transfer(self, zone: str, rtypes: RtypesByName) -> ObservedRecords | None:
@@ -343,10 +362,28 @@ class Rfc2136Provider(
                 # The name belongs to another zone. BIND would accept the update, but keep answering
                 # queries from that other zone.
                 raise ProviderRefusal(reason)
+        await self._refuse_unconfirmed(plan)
         self._soa_poller.recent_reading(plan.zone).note_write(c.key.name for c in plan.changes)
         prepared_update = PreparedUpdate(self._client, self.fence, plan, token)
         await prepared_update.prepare()
         return prepared_update
+
+    async def _refuse_unconfirmed(self, plan: Plan) -> None:
+        """Raise `ProviderRefusal` if ``plan`` changes a record that still cannot be confirmed.
+
+        Otherwise the update would fail as a conflict, and be blamed on another writer.
+        """
+        names = {key.name for key in self._unconfirmed_keys.get(plan.zone, ())}
+        for change in plan.changes:
+            if change.key.name not in names:
+                continue
+            async with self._client.guard_server_switch():
+                failures = await self._reader.failed_prerequisites(
+                    plan.zone, _prerequisites(change)
+                )
+            if failures:
+                blocker = unconfirmed_blocker(self._client.server, plan.zone)
+                raise WriteBlocked(blocker, f"cannot update {change.key}: {blocker}")
 
     @repeat_with_new_secret
     async def rehearse(self, zone: str, names: Collection[str]) -> str:

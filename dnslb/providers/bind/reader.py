@@ -7,7 +7,7 @@ that cannot be interpreted is an error, never an empty result.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
@@ -16,7 +16,10 @@ from typing import TypeVar
 import dns.rcode
 import trio
 
+from dnslb.api.text import join_limited
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.readiness import Blocker
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import is_within
 from dnslb.net.dns import wire
 from dnslb.providers.bind.connections import (
@@ -162,6 +165,17 @@ def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
     return message
 
 
+def unconfirmed_blocker(server: PrimaryServer, zone: str) -> Blocker:
+    """Return the possible causes of `ObservedRecords.unconfirmed`."""
+    return Blocker(
+        f"the server {server} returns records that do not match its stored copy of {zone}, so it "
+        "would reject an update of them",
+        "PowerDNS compares records as text, so store each IPv6 address there in its shortest form "
+        "(2001:db8::1, not 2001:db8:0:0::1). If named logs 'no active private keys', restore the "
+        "zone's DNSSEC keys and restart named. Otherwise, find what keeps changing the records",
+    )
+
+
 def _delegation_point(response: wire.DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
     for rrset in response.authority:
@@ -223,6 +237,8 @@ class ObservedRecords:
     found: dict[tuple[str, str], QueryResult] = field(default_factory=dict)
     is_transferred: bool = False
     """Whether all results come from a zone transfer, so that none can come from a wildcard."""
+    unconfirmed: frozenset[RRsetKey] = frozenset()
+    """The RRsets that the server returns like this, but that fail as prerequisites of an update."""
 
     def other_zone_message(self, name: str) -> str:
         """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
@@ -297,25 +313,43 @@ class PrimaryZoneReader:
         return None
 
     async def read_records(self, zone: str, rtypes_by_name: RtypesByName) -> ObservedRecords:
-        """Query and confirm the given record types, and any CNAME, at each name."""
-        observed_records = ObservedRecords(rtypes_by_name)
-        await self._query_names(zone, observed_records, rtypes_by_name)
-        await self.confirm_records(zone, observed_records)
-        return observed_records
+        """Query and confirm the given record types, and any CNAME, at each name.
 
-    async def confirm_records(self, zone: str, records: ObservedRecords) -> None:
+        Raises `ProviderTemporary` unless all of them are confirmed.
+        """
+        records = await self.query_records(zone, rtypes_by_name)
+        await self.confirm_records(zone, records)
+        if records.unconfirmed:
+            names_text = join_limited(sorted({key.name for key in records.unconfirmed}), 3)
+            blocker = unconfirmed_blocker(self._client.server, zone)
+            raise ProviderTemporary(f"cannot read {names_text} reliably: {blocker}")
+        return records
+
+    async def query_records(self, zone: str, rtypes_by_name: RtypesByName) -> ObservedRecords:
+        """Query the given record types at each name. The result needs `confirm_records`."""
+        records = ObservedRecords(rtypes_by_name)
+        await self._query_names(zone, records, rtypes_by_name)
+        return records
+
+    async def confirm_records(
+        self, zone: str, records: ObservedRecords, known_unconfirmed: Container[RRsetKey] = ()
+    ) -> None:
         """Verify the query results in ``records`` with a no-op update, and correct them in place.
 
         An update's prerequisites are checked against the zone that updates modify, which may differ
-        from what queries return. Raises `ProviderTemporary` if the two still differ after several
-        attempts.
+        from what queries return. The RRsets for which the two still differ after several attempts
+        become ``records.unconfirmed``. Those in ``known_unconfirmed`` get only one retry, so that
+        they do not delay every read of the zone.
         """
         suspect_names: Collection[str] = records.rtypes
         for pause_s in RETRY_DELAYS_S:
             failures = await self._all_failed_prerequisites(zone, records, suspect_names)
             if failures is None:
                 await self._drop_wildcard_answers(zone, records)
+            records.unconfirmed = frozenset(RRsetKey(c.name, c.rtype) for c in failures or ())
             if not failures:
+                return
+            if pause_s and all(key in known_unconfirmed for key in records.unconfirmed):
                 return
             names_to_requery = [
                 c.name for c in failures if not await self._drop_if_synthesized(zone, c, records)
@@ -324,13 +358,6 @@ class PrimaryZoneReader:
                 await trio.sleep(pause_s)
                 await self._query_names(zone, records, names_to_requery)
             suspect_names = dict.fromkeys(prerequisite.name for prerequisite in failures)
-        raise ProviderTemporary(
-            f"cannot read {', '.join(list(suspect_names)[:3])} reliably: the server "
-            f"{self._client.server} keeps returning records that differ from its stored copy of "
-            f"{zone}. Either the records are changing constantly, or DNSSEC signing is "
-            "lagging. If named logs 'no active private keys', restore the DNSSEC keys of the "
-            "zone and restart named"
-        )
 
     async def prerequisites_hold(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
         """Return whether all ``prerequisites`` hold, by sending them in a no-op update.
