@@ -373,6 +373,8 @@ def change_message(change: ChangeView) -> messages.Change:
         "failover_seconds": None if change.failover_s is None else round(change.failover_s, 3),
         "cached_until": time_or_none(change.cached_until_wall),
     }
+    if change.replica_cache_s:
+        message["replica_cache_seconds"] = change.replica_cache_s
     if change.is_serial_increment:
         message["serial_only"] = True
     if change.state == "held" and change.hold:

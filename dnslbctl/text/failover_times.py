@@ -41,6 +41,7 @@ def describe_cached_failures(
     """
     expiries_s: dict[tuple[str, str], float] = {}
     withdrawn_keys: set[tuple[str, str]] = set()
+    replica_cached_names: set[str] = set()
     applied_changes = (change for change in changes if change["applied_at"])
     for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
         name = change["name"]
@@ -49,6 +50,8 @@ def describe_cached_failures(
         # TTL.
         for key in ((name, address) for address in change["before"]):
             expiries_s[key] = max(expiries_s.get(key, 0.0), from_time(expiry) if expiry else 0.0)
+        if change.get("replica_cache_seconds"):
+            replica_cached_names.add(name)
         if change.get("failover_seconds") is not None:
             withdrawn_keys.update((name, address) for address in change["before"])
         withdrawn_keys.difference_update((name, address) for address in change["after"])
@@ -62,4 +65,7 @@ def describe_cached_failures(
     addresses = sorted({address for _, (_, address) in entries})
     if not server_by_address.keys().isdisjoint(addresses):
         subject = sanitize(server_list(addresses, server_by_address, 3))
-    return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"
+    cause = f"TTL of {sanitize(name)}"
+    if name in replica_cached_names:
+        cause += ", and the name servers' caches"
+    return f"resolvers may still return {subject} for up to {wait_text} ({cause})"

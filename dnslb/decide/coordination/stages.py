@@ -37,7 +37,7 @@ class Stages:
         self.log = EventLog()
         presenter = BalancerPresenter(zones, store, self.log)
         self.balancers = BalancerSet(self.agents, zones, store, presenter)
-        self.history = ChangeHistory(self.balancers.failure_duration_s)
+        self.history = ChangeHistory(self.balancers.failure_duration_s, zones.replica_cache_s)
         self.write_log = log = WriteLogger(self.log, self.history, self.balancers)
         planner = Planner(describe_reason, explain_update)
         self.writer = WriteDispatcher(zones, store, self.balancers, planner, self.history, log)

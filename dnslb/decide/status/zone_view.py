@@ -82,6 +82,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         propagating_names=zone.verification.propagating_names,
         confirmed_wall=zone.verification.confirmed_wall,
         vanished_until=zone.records.cached_until,
+        replica_cache_s=zone.records.replica_cache_s,
         silent=zone.verification.report.silent,
         unconfirmed_names=frozenset(
             key.name for key in (*zone.writes.keys_in_flight(), *zone.writes.unanswered)

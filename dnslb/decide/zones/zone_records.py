@@ -35,6 +35,8 @@ class ZoneRecords:
     is_proxy_paused: bool = False
     ttl_min: int = 0
     """See `ZoneReading.ttl_min`."""
+    replica_cache_s: int = 0
+    """See `ZoneReading.replica_cache_s`."""
     names_read: frozenset[str] = frozenset()
     version: object = None
     """The provider's opaque version of the zone, which is passed back with each write."""
@@ -90,6 +92,8 @@ class ZoneRecords:
         flags = (self.needs_test_write, self.is_proxy_paused, self.ttl_min)
         if flags != (reading.needs_test_write, reading.is_proxy_paused, reading.ttl_min):
             return False
+        if self.replica_cache_s != reading.replica_cache_s:
+            return False
         read_contents = (reading.rrsets, reading.cnames, reading.hidden)
         is_in_doubt = self.is_missing or self.serial_fell or reading.serial_fell
         return not (is_in_doubt or self.old_zones) and cache == read_contents
@@ -106,6 +110,7 @@ class ZoneRecords:
         self.proxied = reading.proxied
         self.is_proxy_paused = reading.is_proxy_paused
         self.ttl_min = reading.ttl_min
+        self.replica_cache_s = reading.replica_cache_s
         self.names_read = reading.names
         self.version = reading.basis
         self.serial_fell = reading.serial_fell

@@ -119,6 +119,7 @@ class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
     is_proxy_paused: bool = False
     attributes: list[tuple[RRsetKey, RecordAttributes]] = []
     ttl_min: int = 0
+    replica_cache_s: int = 0
 
 
 class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
@@ -260,6 +261,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 needs_test_write=reading.needs_test_write,
                 attributes=list(reading.attributes.items()),
                 ttl_min=reading.ttl_min,
+                replica_cache_s=reading.replica_cache_s,
             )
         case WriteEnded(outcome):
             return "written", _encode_write_outcome(outcome)
@@ -307,6 +309,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
             needs_test_write=stored_read.needs_test_write,
             attributes=dict(stored_read.attributes),
             ttl_min=stored_read.ttl_min,
+            replica_cache_s=stored_read.replica_cache_s,
         )
         return ZoneRead(ReadOutcome(stored_read.zone, reading))
     if name == "written":

@@ -548,6 +548,7 @@ class ServiceProvider(features.SupportsOwnershipMarkers):
             proxied=snapshot.contents.proxied & names,
             attributes=snapshot.attributes(key for key in snapshot.rrsets if key.name in names),
             ttl_min=snapshot.contents.ttl_min,
+            replica_cache_s=snapshot.contents.replica_cache_s,
             includes_marker=self.fence is not None,
             marker=marker.newest_token_or_none(snapshot.zone, snapshot.marker_texts),
             blockers=with_cname_blockers(blockers, alias_names, snapshot.cname_conflict),

@@ -78,6 +78,8 @@ class ZoneContents:
     """See `ZoneReading.ttl_min`."""
     is_proxy_paused: bool = False
     """See `ZoneReading.is_proxy_paused`."""
+    replica_cache_s: int = 0
+    """See `ZoneReading.replica_cache_s`."""
 
 
 @dataclass(frozen=True, slots=True)

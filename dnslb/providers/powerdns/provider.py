@@ -34,6 +34,7 @@ from dnslb.providers.powerdns.api import (
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
 from dnslb.providers.powerdns.readiness import check_zone, find_variant_blockers
+from dnslb.providers.powerdns.replica_cache import ReplicaCache
 from dnslb.providers.powerdns.steering import PowerDnsSteering
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
@@ -89,6 +90,7 @@ class PowerDnsService:
         )
         self._api = PowerDnsApi(json_api)
         self.zones = self._api.zones
+        self.replica_cache = ReplicaCache(self._api)
 
     def session(self, purpose: str = "") -> PowerDnsService:
         return self
@@ -127,6 +129,7 @@ class PowerDnsService:
         self.name_servers[zone] = tuple(
             normalize_name(r.value) for r in records if r.rtype == "NS" and r.name == zone
         )
+        ns_record_count = len(self.name_servers[zone])
         return ZoneContents(
             records,
             len(reading.zone.rrsets),
@@ -135,6 +138,7 @@ class PowerDnsService:
             blocker=zone_blocker,
             wildcards=reading.wildcards,
             no_cname=reading.cname_blockers,
+            replica_cache_s=await self.replica_cache.duration_s(reading.zone, ns_record_count),
         )
 
     async def try_edits(
@@ -205,7 +209,11 @@ def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str,
 
 
 class PowerDnsProvider(
-    ServiceProvider, features.NameServers, features.UsesZoneTransfers, SupportsSteering
+    ServiceProvider,
+    features.NameServers,
+    features.NeedsVerifyServers,
+    features.UsesZoneTransfers,
+    SupportsSteering,
 ):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
@@ -220,6 +228,9 @@ class PowerDnsProvider(
 
     def steering_zone(self, zone: str) -> PowerDnsSteering:
         return self.service.steering_zone(zone)
+
+    def use_verify_servers(self, servers: Collection[tuple[str, int]]) -> None:
+        self.service.replica_cache.verify_server_count = len(set(servers))
 
     def is_transferred(self, zone: str) -> bool:
         """Return whether the zone was a primary zone at its last read."""

@@ -269,7 +269,7 @@ class PropagationWaiter:
         else:
             self._status_done_boot = math.inf
         margin_s = waiting.CACHE_MARGIN_S if self._command.kind == "drain" else 0.0
-        return max([done_boot, *self._returned_until_boot(records)]) + margin_s
+        return max([done_boot, *self._returned_until_boot(status, records)]) + margin_s
 
     def _evidence(self, now: Now) -> waiting.CacheEvidence:
         absent_since_wall = {
@@ -279,12 +279,12 @@ class PropagationWaiter:
         inherited = old_ttl_expiries(self._sources.get_replaced_instances())
         return waiting.CacheEvidence(self._answers, correct_time, absent_since_wall, inherited)
 
-    def _returned_until_boot(self, records: list[Record]) -> Iterator[float]:
+    def _returned_until_boot(self, status: Status, records: list[Record]) -> Iterator[float]:
         """Yield when the name servers' last answers with a withdrawn address expire."""
         for record in records:
             answers = self._answers.get(record.key, ServedAnswers())
             if not record.is_wanted and (former := answers.former_by_address.get(record.address)):
-                yield former.cached_until_boot
+                yield former.cached_until_boot + waiting.replica_cache_s(status, record.zone)
 
     def _next_query_boot(self, done_boot: float, records: list[Record]) -> float:
         if done_boot == math.inf or not (records or self.obstacles):
