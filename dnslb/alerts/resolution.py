@@ -42,6 +42,8 @@ def unresolved_reason(
     """
     if reason := get_cluster_reason(*key):
         return reason
+    if not status.has_all_names:
+        return _unchecked("names await their first evaluation")
     if get_reason := _REASON_BY_KIND.get(key.kind):
         return get_reason(status, key)
     if key.kind == Kind.PAUSED:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.alerts.resolution import unresolved_reason
+from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_kinds import Kind
 from dnslb.cli.zones.plan import is_settled
 from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.control.metrics.servers import ServerFiguresCache
@@ -59,6 +62,12 @@ def test_client_that_ignores_the_new_field_also_reports_starting(starting: Contr
     message = status_message(INSTANCE_INFO, starting.status, SINGLETON_CLUSTER, starting.now)
     del message["names_awaiting_evaluation"]
     assert headline(message).label == "STARTING"
+
+
+def test_alert_of_a_name_without_a_view_does_not_count_as_resolved(starting: ControllerSim) -> None:
+    key = AlertKey(Kind.FAILOVER_BLOCKED, "shop1.example.org")
+    reason = unresolved_reason(starting.status, key, frozenset())
+    assert reason == "cannot be checked while names await their first evaluation"
 
 
 async def test_metrics_count_the_names_as_unknown_and_omit_endpoint_totals(
