@@ -194,7 +194,7 @@ def test_examples_cover_every_event_type() -> None:
             (
                 "zone names rrsets cnames basis hidden includes_marker marker serial_fell "
                 "blockers wildcards proxied is_proxy_paused attributes calls needs_test_write "
-                "ttl_min"
+                "ttl_min replica_cache_s"
             ),
         ),
         (RRset, "key ttl values basis"),
