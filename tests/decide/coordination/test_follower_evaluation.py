@@ -14,7 +14,7 @@ from dnslb.decide.selection.balancer import Balancer
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.facts import ActiveName
 from dnslb.model.state.stored_failures import StoredTimer, failure_key
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import Flaps, GuardState, StoredState
 from dnslb.model.views.status import LoadBalancerView
 from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -81,6 +81,27 @@ def test_watchdog_timer_evaluates_no_name(evaluated: list[str], table: str, key:
     follower.feed(StateLoaded(with_facts(follower.state, **{table: rows}), 0))
 
     assert evaluated == []
+
+
+@pytest.mark.parametrize(
+    "guard",
+    [
+        GuardState(flaps={(NAMES[2], A): Flaps(3, 1.0, 1.0)}),
+        GuardState(lost={(NAMES[2], A): 1.0}),
+        GuardState(kept_out=frozenset({(NAMES[2], A)})),
+    ],
+    ids=["flapping", "withdrawn", "manual failback"],
+)
+def test_entry_of_the_guard_evaluates_only_its_name(
+    evaluated: list[str], guard: GuardState
+) -> None:
+    follower = make_follower()
+    checkpoint = replace(follower.state.checkpoint, guard=guard)
+    evaluated.clear()
+
+    follower.feed(StateLoaded(replace(follower.state, checkpoint=checkpoint), 0))
+
+    assert evaluated == [NAMES[2]]
 
 
 def test_any_other_change_evaluates_all_names(evaluated: list[str]) -> None:
