@@ -32,10 +32,10 @@ def loopback_warnings(config: Config, member_addresses: Iterable[str]) -> Iterat
     if len(hosts) == 1 or all(map(is_loopback, hosts)):
         return
     for label, host, effect in dict.fromkeys(_settings(config)):
-        if is_loopback(host):
+        if is_loopback(host) or host.endswith(".localhost"):
             yield (
-                f"Warning: {label} points to {host}, so {effect}. Unless every member's host runs "
-                "that service, use an address that all members can reach."
+                f"Warning: {label} points to {host}, so {effect}. Unless each such host runs "
+                "that service, use an address that all of them can reach."
             )
 
 
@@ -76,6 +76,9 @@ def _notify_settings(config: NotifyConfig) -> Iterator[_Setting]:
     if config.heartbeat is not None:
         effect = "each member would send heartbeats to its own host"
         yield _Setting("heartbeat", _host_of(config.heartbeat.reveal()), effect)
+    if config.manual_url is not None:
+        effect = "the links in messages would lead to the reader's own host"
+        yield _Setting("manual-url", _host_of(config.manual_url), effect)
 
 
 def _loopback_checks(config: Config) -> Iterator[_Setting]:

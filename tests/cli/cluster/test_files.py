@@ -597,6 +597,11 @@ REMOTE_PROVIDER = POWERDNS_CONFIG + 'powerdns-url = "https://192.0.2.53"\n'
         ),
         ('[notify]\nto = ["mailtos://a:s3cret@localhost?smtp=mail.example.org"]', ""),
         ('[notify]\nwebhook = "http://127.0.0.1:9093/s3cret"', "webhook points to 127.0.0.1"),
+        ('[notify]\nto = ["json://a.localhost/s3cret"]', "receiver 1 (json) points to a.localhost"),
+        (
+            '[notify]\ncommand = "/bin/cat"\nmanual-url = "http://localhost/docs"',
+            "manual-url points to localhost",
+        ),
         ('[notify]\nheartbeat = "http://[::1]/s3cret"', "heartbeat points to ::1"),
         (
             '"api.example.org" = [{ address = "192.0.2.1", monitor = "tcp://127.0.0.1:81" }]',
