@@ -3,7 +3,7 @@
 Failed servers take down their names one after another, as the checks find them, and that should
 page once. But one website can be broken on all servers for days, and its page must not hide the
 day on which those servers fail. A page is therefore open to further names only briefly after it
-has rung. From then on, it takes in only what it has already reported.
+has rung, and only until its outage ends. From then on, it takes in only what it has reported.
 
 An overload is the exception. It takes all names down in turn, but some need minutes to reach an
 alert of their own. A name that keeps going down is therefore judged by its first failure, and that
@@ -57,6 +57,8 @@ class Intake:
         if problem.recurs_since_wall is not None:
             first_failure_mono = self._now.mono - (self._now.wall - problem.recurs_since_wall)
             delay_s = min(delay_s, first_failure_mono - self._group.spread_mono)
+        elif self._group.has_ended_since_ringing:
+            return False
         return delay_s <= min(INTAKE_S + problem.lag_s, INTAKE_S_MAX)
 
     @cached_property

@@ -62,12 +62,15 @@ def test_later_outage_of_the_same_servers_resolves_while_the_old_one_lasts(chang
     assert hoster.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({NEW})"]
 
 
-def test_outage_pages_while_that_of_another_name_waits_to_resolve():
+@pytest.mark.parametrize("old_vote", ["up", "down"])
+def test_outage_pages_right_after_that_of_another_name_has_ended(old_vote):
     hoster = Hoster(website(OLD, A, B), website(NEW, A, B)).break_old_website()
     hoster.vote(OLD, "up")
     assert hoster.collect_incidents(5) == []
+    hoster.vote(OLD, old_vote)
     hoster.vote(NEW, "down")
     assert hoster.collect_incidents(15) == [f"firing outage ({NEW})"]
+    assert len(hoster.log.incidents) == 2
 
 
 def test_later_loss_of_ipv4_pages():
