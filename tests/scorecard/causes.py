@@ -28,9 +28,6 @@ CAUSES = {
         "When dnslb loses all its links, the servers and the name server are two incidents."
     ),
     "short-stalls": "Three stalls, each failed over in time, add up to a minute without a page.",
-    "old-incident": (
-        "A new outage joins the open incident of a website that is or was down, so no pager rings."
-    ),
     "last-ipv6": (
         "A name's last IPv6 address is withdrawn 15 s later than others, which is too late for "
         "dual-stack clients if it hangs. IPv6-only clients then lose the name."
