@@ -11,6 +11,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
+from dnslb.sources.prober import state_file
 from dnslb.sources.prober.checks import spoken_protocols
 from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SeenProtocolStore
 from dnslb.sources.prober.prober import Prober
@@ -69,7 +70,7 @@ def test_corrupt_file_is_reported_and_ignored(
 async def test_failed_write_is_logged_once_and_retried(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(spoken_protocols, "RETRY_S", 0.001)
+    monkeypatch.setattr(state_file, "RETRY_S", 0.001)
     directory = tmp_path / "later"
     seen_protocols = SeenProtocolStore(directory)
     seen_protocols.add(SERVER_KEY)

@@ -1,0 +1,80 @@
+"""A JSON file in the state directory, in which the prober remembers something across restarts."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Generic, TypeVar
+
+import msgspec
+import trio
+
+from dnslb.net.system.file_io_timeouts import read_file
+
+RETRY_S = 60.0
+
+T = TypeVar("T")
+
+
+class StateFile(Generic[T]):
+    """Reads and writes one file; without a ``path``, nothing is stored.
+
+    A problem with the file stops no check. It is logged with ``consequence``.
+    """
+
+    def __init__(self, path: Path | None, log: logging.Logger, consequence: str) -> None:
+        self._path = path
+        self._log = log
+        self._consequence = consequence
+        self._change_event = trio.Event()
+
+    def read(self, content_type: type[T], bytes_max: int) -> T | None:
+        if self._path is None:
+            return None
+        try:
+            return msgspec.json.decode(read_file(self._path, bytes_max), type=content_type)
+        except FileNotFoundError:
+            pass  # There has been nothing to remember yet.
+        except OSError as error:
+            self._warn(f"cannot be read: {error.strerror}")
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            self._warn("is corrupt")
+        return None
+
+    def note_change(self) -> None:
+        self._change_event.set()
+
+    async def run(self, get_content: Callable[[], T], gap_s: float) -> None:
+        """Store the changes until cancelled, at most every ``gap_s``.
+
+        A failed write is logged once, and retried.
+        """
+        has_failed = False
+        while self._path is not None:
+            if not has_failed:
+                await self._change_event.wait()
+            self._change_event = trio.Event()
+            data = msgspec.json.encode(get_content())
+            try:
+                await trio.to_thread.run_sync(_write_file, self._path, data, abandon_on_cancel=True)
+                has_failed = False
+            except OSError as error:
+                if not has_failed:
+                    self._warn(f"cannot be written: {error.strerror}")
+                has_failed = True
+            await trio.sleep(RETRY_S if has_failed else gap_s)
+
+    def _warn(self, problem: str) -> None:
+        self._log.warning("%s %s; %s", self._path, problem, self._consequence)
+
+
+def _write_file(path: Path, data: bytes) -> None:
+    temp_path = path.with_suffix(".new")
+    temp_path.unlink(missing_ok=True)
+    with temp_path.open("xb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    temp_path.replace(path)
