@@ -57,6 +57,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "content": state_codec._StateDocument,
         "owned": state_codec._OwnedRow,
         "spoken-protocols": list[ServerKey],
+        "usual-statuses": dict[str, int],
     },
     "raft-storage": {
         "hard-state": sqlite_store._HardStateRow,

@@ -1,8 +1,8 @@
 """The rules for a name whose infrequent page checks have no result yet (`safety.md` 3.2).
 
-Agents spread the first checks of a server's pages over a tenth of their interval, which can be
-minutes. The health of an address is unknown meanwhile, with two differences: that raises no alert
-while the checks are on schedule, and the address may replace a failed one.
+Agents limit the rate of a server's first website checks, which can therefore take minutes. The
+health of an address is unknown meanwhile, with two differences: that raises no alert while the
+checks are on schedule, and the address may replace a failed one.
 
 A slow server takes longer, because an agent requests only a few of its pages at once. Its checks
 count as on schedule while it keeps responding, for up to one interval: a regular check is then due.
@@ -20,11 +20,15 @@ from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, Monitore
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate
-from dnslb.model.balancers.auto_checks import FIRST_PAGES_PER_S, is_infrequent_page_check
+from dnslb.model.balancers.auto_checks import (
+    FIRST_CHECKS_PER_S_MAX,
+    first_checks_per_s,
+    is_infrequent_page_check,
+)
 from dnslb.model.votes.health import UNKNOWN, UP
 
 _SCHEDULE_FACTOR = 2.0
-"""The first checks may take this many times as long as planned, as when agents restart in turn."""
+"""The fastest first checks may take this many times as long, as when agents restart in turn."""
 _SLACK_S = 15.0
 """The time allowed for a slow page to respond, or for a detected check to be stored."""
 _PROGRESS_S = 30.0
@@ -85,7 +89,7 @@ class PendingPages:
         wait_s = _SLACK_S
         if self._positions:
             interval_s = max(lb.endpoints[p].monitor.interval_s for p in self._positions)
-            wait_s += _SCHEDULE_FACTOR * interval_s / FIRST_PAGES_PER_S
+            wait_s += _first_checks_s(interval_s)
         elif self._overdue_mono == math.inf or not _is_detecting(health):
             self._overdue_mono = math.inf
             self.is_on_schedule = False
@@ -133,6 +137,13 @@ class PendingPages:
         if health.lb.lacks_role_check(entry.address, entry.priority):
             return False
         return not any(votes.downs[health.indexes[p]] for p in entry.positions)
+
+
+def _first_checks_s(interval_s: float) -> float:
+    """Return how long the first checks of a server may take if its websites have that interval."""
+    name_count_max = interval_s  # The regular checks are at most one per second.
+    per_s = min(first_checks_per_s(name_count_max), FIRST_CHECKS_PER_S_MAX / _SCHEDULE_FACTOR)
+    return name_count_max / per_s
 
 
 def _pending_positions(health: BalancerHealth, votes: VoteTally) -> Collection[int]:

@@ -38,3 +38,5 @@ class RecentChecks(NamedTuple):
     """The failed checks that followed a pass, so that an outage of any length counts once."""
     unconfirmed: int
     """The onsets after which a retry passed, so that the agent never voted down."""
+    unconfirmed_errors: int = 0
+    """Those of them that got HTTP 5xx."""

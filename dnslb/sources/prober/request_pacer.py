@@ -3,11 +3,14 @@
 A redirect, or several checks of one server, sends requests within milliseconds. A limit without a
 burst, as in nginx's ``limit_req``, rejects all but the first. Servers that have not returned such a
 status are not paced, because that would delay their checks for nothing.
+
+The agents' website checks have a `RequestBudget` instead.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from http import HTTPStatus
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -37,7 +40,7 @@ class RequestPacer:
         """Record the end of a check. A rate limit can also cause a pass, with status 429."""
         if not result.healthy:
             self.record_failure(monitor, result.reason, now)
-        elif result.is_rejection:
+        elif result.http_status == HTTPStatus.TOO_MANY_REQUESTS:
             self._record_rejection(monitor, now)
 
     def record_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:

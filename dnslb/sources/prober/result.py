@@ -33,9 +33,9 @@ class CheckResult(NamedTuple):
         return None if self.healthy else self.reason
 
     @property
-    def is_rejection(self) -> bool:
-        """Whether the check passed with status 429, which says nothing about the application."""
-        return False
+    def http_status(self) -> int:
+        """The status code of the HTTP response that decided the check; 0 if there is none."""
+        return self.reason.status
 
 
 class Progress:

@@ -104,7 +104,7 @@ def test_retries_are_not_counted():
     installation.run(5, error_rate=0)
     installation.run(100, error_rate=1)
     monitor = page_check(A, 0, 10.0).monitor
-    assert installation.checks.schedule.recent_checks(monitor, 36) == (36, 10, 1, 0)
+    assert installation.checks.schedule.recent_checks(monitor, 36) == (36, 10, 1, 0, 0)
 
 
 def test_warning_ends_after_the_errors():

@@ -88,10 +88,10 @@ def alerts(sim: ControllerSim, severity: str = "critical") -> list[str]:
 @pytest.mark.parametrize("is_first_start", [True, False])
 def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bool) -> None:
     sim = first_start() if is_first_start else restarted()
-    report_ports(sim, seconds=100)
+    report_ports(sim, seconds=180)
     assert not sim.status.attention
     assert sim.status.loadbalancers[WWW].awaits_page_checks
-    report_ports(sim, seconds=60)
+    report_ports(sim, seconds=30)
     assert alerts(sim, "warning") == ["unknown"]
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 

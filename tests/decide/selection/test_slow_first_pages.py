@@ -36,9 +36,9 @@ def report_pages(sim: ControllerSim, names: list[str], failure: Reason | None) -
 @pytest.mark.parametrize(
     ("failure", "result_count", "overdue_s"),
     [
-        pytest.param(Reason("timeout"), 7, 31, id="hangs"),
-        pytest.param(None, 2, 50, id="stops responding"),
-        pytest.param(Reason("status", status=502), 2, 50, id="returns errors"),
+        pytest.param(Reason("timeout"), 7, 63, id="hangs"),
+        pytest.param(None, 3, 70, id="stops responding"),
+        pytest.param(Reason("status", status=502), 3, 70, id="returns errors"),
         pytest.param(None, 7, 95, id="never gets to the page"),
     ],
 )

@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Iterable
 
 from dnslb.model.balancers.auto_checks import (
+    WEBSITE_REQUESTS_PER_S,
     AutoCheck,
     checks_before_detection,
     expand_check,
@@ -13,10 +14,12 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import UNKNOWN
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
 
 A, B = "192.0.2.1", "192.0.2.2"
+TURN_S = 1 / WEBSITE_REQUESTS_PER_S
 HTTPS = AutoCheck("https", 443)
 BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
 UNAVAILABLE = CheckResult(False, Reason("status", status=503))
@@ -53,6 +56,7 @@ class HostingSim(ScheduleSim):
         name_count: int = 300,
         interval_s: float = 320.0,
         ipv6_addresses: tuple[str, ...] = (),
+        usual_statuses: dict[str, int] | None = None,
         **settings: object,
     ) -> None:
         servers = [
@@ -75,7 +79,12 @@ class HostingSim(ScheduleSim):
         # These pages fail for 0.9 s after each pass; the value is the time of that pass.
         self.rate_limited: dict[Monitor, float] = {}
         self.rate_limit_result = UNAVAILABLE
-        super().__init__(monitor_list(*monitors), self._respond, accepts_connections=True)
+        super().__init__(
+            monitor_list(*monitors),
+            self._respond,
+            accepts_connections=True,
+            usual_statuses=usual_statuses,
+        )
 
     def _respond(self, monitor: Monitor, now: float) -> TimedResult:
         if monitor in self.faults:
@@ -105,6 +114,13 @@ class HostingSim(ScheduleSim):
         """Run for a while, and count only the requests of that time."""
         self.start_times_by_monitor.clear()
         self.run_until(self.now + seconds)
+        return self
+
+    def started(self) -> HostingSim:
+        """Run until every check has a result that has been reported."""
+        while UNKNOWN in self.reports[-1][1]:
+            self.run(1)
+            assert self.now < 3600
         return self
 
     def request_count(self, monitors: Iterable[Monitor]) -> int:

@@ -6,12 +6,12 @@ import pytest
 
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
-from tests.sources.prober.hosting_sim import Application, HostingSim
+from tests.sources.prober.hosting_sim import TURN_S, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
 
 def restarted(options_path: str = "", **settings: object) -> HostingSim:
-    sim = HostingSim(options_path, name_count=100, **settings).run(25)
+    sim = HostingSim(options_path, name_count=100, **settings).started()
     sim.restart_server()
     assert sim.reported(sim.pages) == {DOWN}
     return sim
@@ -19,11 +19,12 @@ def restarted(options_path: str = "", **settings: object) -> HostingSim:
 
 def test_pages_return_after_ten_have_passed_and_are_then_checked() -> None:
     sim = restarted()
+    restarted_at = sim.now
     assert DOWN in sim.run(0.8).reported(sim.pages)
-    assert sim.run(0.5).reported(sim.pages) == {UP}
+    assert sim.run(1).reported(sim.pages) == {UP}
     assert not sim.schedule.report.reasons
-    sim.run(10)
-    assert all(sim.schedule.probes[page].vote.passed_at > 27 for page in sim.pages)
+    sim.run(100 * TURN_S)
+    assert all(sim.schedule.probes[page].vote.passed_at > restarted_at for page in sim.pages)
 
 
 def test_pages_wait_for_an_application_that_starts_late_and_do_not_flood_it() -> None:
@@ -39,14 +40,14 @@ def test_pages_wait_for_an_application_that_starts_late_and_do_not_flood_it() ->
 
 
 def test_site_that_was_broken_before_stays_out() -> None:
-    sim = HostingSim(name_count=100).run(15)
+    sim = HostingSim(name_count=100).started()
     broken_pages = sim.pages[:2]
     sim.fail(broken_pages)
     sim.recheck(broken_pages)
     sim.run(3).reports.clear()
     sim.restart_server()
     sim.fail(broken_pages)
-    assert sim.run(2).reported(sim.pages[2:]) == {UP}
+    assert sim.run(4).reported(sim.pages[2:]) == {UP}
     assert sim.request_count(broken_pages) >= 2
     assert sim.ever_reported(broken_pages) == {DOWN}
 
@@ -56,7 +57,7 @@ def test_site_that_the_restart_broke_is_up_until_its_turn() -> None:
     page = max(sim.pages_by_due_time()[:50], key=lambda m: sim.schedule.probes[m].vote.checked_at)
     sim.fail([page])
     assert sim.run(2).reported([page]) == {UP}
-    assert sim.run(10).reported([page]) == {DOWN}
+    assert sim.run(100 * TURN_S).reported([page]) == {DOWN}
 
 
 def test_site_that_fails_during_the_sample_stays_out_and_restarts_the_count() -> None:
@@ -66,13 +67,13 @@ def test_site_that_fails_during_the_sample_stays_out_and_restarts_the_count() ->
     sim.fail([page])
     sim.reports.clear()
     assert DOWN in sim.run(1.5).reported(others)
-    assert sim.run(1).reported(others) == {UP}
+    assert sim.run(2.5).reported(others) == {UP}
     assert sim.ever_reported([page]) == {DOWN}
 
 
-@pytest.mark.parametrize("settings", [{"rise": 3}, {"interval_s": 60.0}])
+@pytest.mark.parametrize("settings", [{"rise": 3}, {"interval_s": 15.0}])
 def test_rise_or_interval_makes_each_page_pass_by_itself(settings: dict[str, object]) -> None:
-    sim = restarted(**settings).run(4)
+    sim = restarted(**settings).run(2)
     unchecked_pages = [page for page in sim.pages if not sim.request_count([page])]
     assert sim.reported(unchecked_pages) == {DOWN}
 
@@ -80,24 +81,33 @@ def test_rise_or_interval_makes_each_page_pass_by_itself(settings: dict[str, obj
 def test_page_that_has_never_passed_is_not_voted_up_without_a_check() -> None:
     sim = HostingSim(name_count=100)
     sim.fail([sim.port, *sim.pages], CheckResult(False, REFUSED))
-    sim.run(15).faults = {}
+    sim.started().faults = {}
     sim.run(4)
     assert sim.reported(page for page in sim.pages if not sim.request_count([page])) == {DOWN}
-    assert sim.run(8).reported(sim.pages) == {UP}
+    assert sim.run(18).reported(sim.pages) == {UP}
+
+
+@pytest.mark.parametrize("hang_s", [25, 34, 45])
+def test_pages_that_hung_at_a_start_do_not_wait_for_their_regular_checks(hang_s: int) -> None:
+    sim = HostingSim(name_count=100)
+    sim.faults = dict.fromkeys(sim.pages, None)
+    assert DOWN in sim.run(hang_s).reported(sim.pages)
+    sim.faults = {}
+    assert sim.run(100 * TURN_S + 5).reported(sim.pages) == {UP}
 
 
 def test_cached_pages_do_not_bring_back_the_options_checks() -> None:
     sim = restarted("/app")
     sim.fail(sim.options)
     sim.reports.clear()
-    assert sim.run(5).reported(sim.pages) == {UP}
+    assert sim.run(7).reported(sim.pages) == {UP}
     assert sim.ever_reported(sim.options) == {DOWN}
     sim.faults = {}
-    assert sim.run(1.5).reported(sim.options) == {UP}
+    assert sim.run(2).reported(sim.options) == {UP}
 
 
 def test_pages_that_a_sweep_found_return_together() -> None:
-    sim = HostingSim(name_count=100).run(15)
+    sim = HostingSim(name_count=100).started()
     sim.fail(sim.pages + sim.other_pages)
     sim.recheck(sim.pages[:7])
     assert sim.run(8).reported(sim.pages) == {UP, DOWN}
@@ -109,21 +119,23 @@ def test_response_during_a_graceful_stop_does_not_count_as_a_recovery() -> None:
     sim = HostingSim(name_count=100)
     slow_page = sim.pages[1]
     sim.faults = {slow_page: (PASS_RESULT, 1.8)}
-    sim.run(15).recheck([slow_page])
+    sim.started().run(TURN_S).recheck([slow_page])
+    while sim.schedule.probes[slow_page].state == "idle":
+        sim.run(0.01)
     sim.run(0.01).restart_server()
     sim.fail(sim.pages)
     sim.run(7).faults = {}
-    assert sim.run(1.5).reported(sim.pages[2:]) == {UP}
+    assert sim.run(2).reported(sim.pages[2:]) == {UP}
 
 
 def test_marks_survive_a_new_monitor_list() -> None:
     sim = restarted()
     sim.schedule.set_monitors(monitor_list(sim.port, *sim.pages[5:]), sim.now)
-    assert sim.run(1.5).reported(sim.pages[5:]) == {UP}
+    assert sim.run(2).reported(sim.pages[5:]) == {UP}
 
 
 @pytest.mark.parametrize("startup_s", [0, 8])
-def test_three_agents_restore_a_slow_dual_stack_server_within_four_seconds(startup_s: int) -> None:
+def test_three_agents_restore_a_slow_dual_stack_server_within_five_seconds(startup_s: int) -> None:
     # Each agent has a queue for each address, and all six share the application.
     sims = [restarted("/app") for _ in range(6)]
     application = Application(5, 0.2)
@@ -131,7 +143,7 @@ def test_three_agents_restore_a_slow_dual_stack_server_within_four_seconds(start
         sim.fail(sim.pages + sim.options)
         sim.run(startup_s).faults = {}
         sim.application = application
-    for _ in range(80):
+    for _ in range(100):
         for sim in sims:
             sim.run(0.05)
     assert [sim.reported(sim.pages + sim.options) for sim in sims] == [{UP}] * 6
@@ -140,7 +152,7 @@ def test_three_agents_restore_a_slow_dual_stack_server_within_four_seconds(start
 def test_pages_of_the_sample_do_not_each_cause_a_report() -> None:
     sim = restarted()
     sim.reports.clear()
-    assert sim.run(1.3).reported(sim.pages) == {UP}
+    assert sim.run(1.8).reported(sim.pages) == {UP}
     assert len(sim.reports) <= 4
 
 
@@ -149,8 +161,10 @@ def test_single_pass_among_failures_does_not_bring_a_page_back() -> None:
     page = sim.pages_by_due_time()[-1]
     probe = sim.schedule.probes[page]
     sim.fail(other for other in sim.pages if other != page)
-    sim.schedule.recheck_suspect(probe, sim.run(0.5).now)
-    sim.run(0.03)
+    suspected_at = sim.run(0.5).now
+    sim.schedule.recheck_suspect(probe, suspected_at)
+    while probe.vote.passed_at < suspected_at:
+        assert sim.run(0.03).now < suspected_at + 5
     assert probe.vote.state == "down-rising"
 
 

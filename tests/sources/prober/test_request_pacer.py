@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.request_pacer import PACING_DURATION_S, REQUEST_GAP_S, RequestPacer
+from dnslb.sources.prober.scheduling.request_budget import RequestBudget
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -80,3 +84,38 @@ async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> No
         with trio.CancelScope() as scope:
             await prober.run(deliver, Watchable(MonitorList((monitor,))))
     assert scope.cancelled_caught
+
+
+async def test_redirects_and_diagnoses_of_websites_take_turns(tmp_path: Path) -> None:
+    """The turns are counted, because the time between requests depends on this machine's load."""
+    (port,) = free_ports(1)
+    options = HttpOptions(body="no such text")
+    monitor = Monitor(
+        "http",
+        "127.0.0.1",
+        port,
+        "/moved",
+        interval_s=10,
+        timeout_s=30,
+        expect=OK_RANGES,
+        http=options,
+    )
+    prober = Prober("a", keep_alive_s=0.1)
+
+    async def deliver(report: Report) -> None:
+        if any("received" in str(reason) for reason in report.reasons.values()):
+            scope.cancel()
+
+    config = CONFIG.format(port=port).replace("limit_req zone=one;", "")
+    turn_counter = patch.object(
+        RequestBudget, "take_turn", autospec=True, side_effect=RequestBudget.take_turn
+    )
+    with (
+        running_nginx(tmp_path, config.replace("empty_gif", "return 200 hello")),
+        turn_counter as take_turn,
+        trio.fail_after(WAIT_TIMEOUT_S),
+        trio.CancelScope() as scope,
+    ):
+        await prober.run(deliver, Watchable(MonitorList((monitor,))))
+    request_count = len((tmp_path / "access.log").read_text().splitlines())
+    assert 6 <= request_count <= take_turn.call_count

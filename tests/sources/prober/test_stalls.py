@@ -116,7 +116,7 @@ class MultiStepCheckRunner:
         self._results.append((check, handle, result))
         self._wake()
 
-    async def explain(self, *_: object, has_passed: bool) -> str:
+    async def explain(self, *_: object, has_passed: bool, pace: object) -> str:
         raise AssertionError("these checks get no answers")
 
     async def wait(self) -> None:

@@ -1,7 +1,7 @@
 """Draws conclusions about a server's pages from the results of a few of them.
 
 `OutageDetector` handles their failure. When several pages in a row recover, a *sweep* checks the
-other failed ones.
+other failed ones. So does a first check that passes after several have failed.
 
 A page that fails together with its server is *marked*. When `SAMPLE_COUNT` marked pages pass in a
 row, all marked pages are voted up, because checking each of them first could take minutes. A page
@@ -19,10 +19,11 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 
+from dnslb.model.balancers.auto_checks import SAMPLE_COUNT
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.scheduling.check_queue import Lane
-from dnslb.sources.prober.scheduling.outage import SAMPLE_COUNT, OutageDetector
+from dnslb.sources.prober.scheduling.outage import OutageDetector
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
 SWEEP_START_COUNT = 3
@@ -42,6 +43,9 @@ class CheckGroup:
         # How many failed pages in a row have recovered, and how many have not.
         self._recovered_count = 0
         self._still_down_count = 0
+        # How many first checks in a row have failed, and when the latest one began that passed.
+        self._first_failure_count = 0
+        self._first_pass_at = -NEVER
         self._pages: Sequence[Probe] = ()
         self._marked_pages: set[Probe] = set()
         # The marked or presumed pages that have passed since one last failed.
@@ -77,6 +81,18 @@ class CheckGroup:
         for failed_page in self.outage.record_failure(page, now):
             self.mark(failed_page)
         return self.outage.presume_failures(now)
+
+    def record_first_result(self, page: Probe) -> None:
+        """Count a page whose vote has become known, and notice the end of an outage at a start."""
+        if page.vote.value == UP:
+            if self._first_failure_count >= SWEEP_STOP_COUNT:
+                self._start_recovery_sweep()
+            self._first_failure_count = 0
+            self._first_pass_at = max(self._first_pass_at, page.check.started_at)
+        elif page.check.started_at < self._first_pass_at:
+            self.recovery_sweep[page] = None  # Its request may be left over from an outage.
+        else:
+            self._first_failure_count += 1
 
     def record_presumed_pass(self, page: Probe) -> Probe | None:
         """Count the pass of a presumed page. Return a failed one to check, if a sample needs it."""

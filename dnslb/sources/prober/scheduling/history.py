@@ -18,6 +18,7 @@ class CheckHistory:
     failed_bits: int = 0
     onset_bits: int = 0
     unconfirmed_bits: int = 0
+    unconfirmed_error_bits: int = 0
 
     def record(self, *, has_failed: bool, follows_pass: bool) -> None:
         self.total += 1
@@ -25,10 +26,13 @@ class CheckHistory:
             self.failed_bits = (self.failed_bits << 1 | has_failed) & _KEPT_BITS
             self.onset_bits = (self.onset_bits << 1 | (has_failed and follows_pass)) & _KEPT_BITS
             self.unconfirmed_bits = self.unconfirmed_bits << 1 & _KEPT_BITS
+            self.unconfirmed_error_bits = self.unconfirmed_error_bits << 1 & _KEPT_BITS
 
-    def record_passed_retry(self) -> None:
+    def record_passed_retry(self, *, was_server_error: bool = False) -> None:
         """Record that a check has passed before the latest failure could change the vote."""
         self.unconfirmed_bits |= self.onset_bits & 1
+        if was_server_error:
+            self.unconfirmed_error_bits |= self.onset_bits & 1
 
     def latest(self, count: int) -> RecentChecks:
         """Return the counts for the latest ``count`` checks, or for as many as there are."""
@@ -39,4 +43,5 @@ class CheckHistory:
             (self.failed_bits & mask).bit_count(),
             (self.onset_bits & mask).bit_count(),
             (self.unconfirmed_bits & mask).bit_count(),
+            (self.unconfirmed_error_bits & mask).bit_count(),
         )

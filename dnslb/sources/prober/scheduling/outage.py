@@ -15,15 +15,11 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Sequence
 
+from dnslb.model.balancers.auto_checks import CONTRAST_COUNT, OUTAGE_COUNT, SAMPLE_COUNT
 from dnslb.model.votes.health import UP
 from dnslb.sources.prober.scheduling.check_queue import Lane
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
-SAMPLE_COUNT = 10
-OUTAGE_COUNT = 7
-"""Static sites keep passing, so ten would rarely be reached. Five withdraws healthy sites."""
-CONTRAST_COUNT = OUTAGE_COUNT - 1
-"""The newest failure has no later pass yet. It shows that the outage has outlasted the others'."""
 _FAILURES_KEPT = 100
 """More than a sample, because the checks of the other servers may lag behind."""
 

@@ -21,7 +21,8 @@ A process that is busy but gets all the CPU that it asks for is never throttled.
 
 The checks of a throttled process use at most half of the CPU that it gets, or 80% once a check has
 waited for half of `report-max-age`. The suspects are requested rechecks, followed by failing
-monitors, the others on their address and port, and recovering IPv6 monitors.
+monitors, the others on their address and port, recovering IPv6 monitors, and website checks that
+hold the turn which such a check needs.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CLOSED, NOT_HTTP_RESULT
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.http import Pace, TrustStore, unpaced
 from dnslb.sources.prober.request_pacer import REQUEST_GAP_S
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
@@ -56,17 +56,25 @@ def is_worth_diagnosing(monitor: Monitor, reason: Reason, *, has_passed: bool) -
 
 
 async def diagnose(
-    monitor: Monitor, names: Collection[str], trust: TrustStore, err: Reason, *, has_passed: bool
+    monitor: Monitor,
+    names: Collection[str],
+    trust: TrustStore,
+    err: Reason,
+    *,
+    has_passed: bool,
+    pace: Pace = unpaced,
 ) -> str | Reason:
     """Return a reason that replaces ``err`` if the cause is found, or else text to append to it."""
-    if not has_passed and (cause := await find_mismatch(monitor, trust, err)):
+    if not has_passed and (cause := await find_mismatch(monitor, trust, err, pace)):
         return cause._replace(detail=_advice(monitor, cause))
     if http.is_body_mismatch(monitor, err) and is_page_check(monitor):
-        body_text = await _body_excerpt(monitor, trust, names)
+        body_text = await _body_excerpt(monitor, trust, names, pace)
         return f'; received "{body_text}"' if body_text else ""
     if is_page_check(monitor):
         return ""
-    return _advice(monitor, err) or await explain(monitor, names, trust, err, has_passed=has_passed)
+    return _advice(monitor, err) or await explain(
+        monitor, names, trust, err, has_passed=has_passed, pace=pace
+    )
 
 
 def _advice(monitor: Monitor, reason: Reason) -> str:
@@ -76,7 +84,13 @@ def _advice(monitor: Monitor, reason: Reason) -> str:
 
 
 async def explain(
-    monitor: Monitor, names: Collection[str], trust: TrustStore, reason: Reason, *, has_passed: bool
+    monitor: Monitor,
+    names: Collection[str],
+    trust: TrustStore,
+    reason: Reason,
+    *,
+    has_passed: bool,
+    pace: Pace = unpaced,
 ) -> str:
     """Return diagnostic text to append to the ``reason`` of a check with a bad response.
 
@@ -91,7 +105,7 @@ async def explain(
             if reason.may_be_rate_limit:
                 await trio.sleep(REQUEST_GAP_S)
             with trio.move_on_after(monitor.timeout_s):
-                if (await http.check(variant, trust, names)).healthy:
+                if (await http.check(variant, trust, names, pace=pace)).healthy:
                     return f"{path_note}; the check passes with {' and '.join(settings)}"
     if not has_passed and (fix := _CERTIFICATE_FIXES.get(reason)):
         return f"; {fix}"
@@ -102,7 +116,7 @@ async def explain(
     if reason == _UNAUTHORIZED_REASON and not has_passed:
         return f"{path_note}; set user and password, or add 401 to expect"
     is_redirect = reason.leads_to or reason == http.TOO_MANY_REDIRECTS_RESULT.reason
-    body_text = "" if is_redirect else await _body_excerpt(monitor, trust, names)
+    body_text = "" if is_redirect else await _body_excerpt(monitor, trust, names, pace)
     if not body_text:
         return path_note
     if reason.kind == "status":
@@ -147,7 +161,9 @@ def _is_hostname(name: str) -> bool:
     return False
 
 
-async def _body_excerpt(monitor: Monitor, trust_store: TrustStore, names: Collection[str]) -> str:
+async def _body_excerpt(
+    monitor: Monitor, trust_store: TrustStore, names: Collection[str], pace: Pace
+) -> str:
     """Return the start of the body that the check gets after redirects; see `excerpt_of`."""
     options = monitor.http or HttpOptions()
     if options.headers or options.method == "HEAD":
@@ -158,6 +174,7 @@ async def _body_excerpt(monitor: Monitor, trust_store: TrustStore, names: Collec
     target = http.first_target(monitor)
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
         for _ in range(http.REQUESTS_MAX):
+            await pace()
             response = await http.send_request(lenient_monitor, target, trust_store, None)
             outcome = http.evaluate_response(lenient_monitor, target, response, names)
             if isinstance(outcome, CheckResult):

@@ -18,7 +18,7 @@ from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import (
 )
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CLOSED
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.http import Pace, TrustStore, unpaced
 from dnslb.sources.prober.result import CheckFailed
 
 # Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
@@ -26,25 +26,35 @@ _SETTINGS = b"\x04" + bytes(5)
 _CLIENT_PREFACE = HTTP2_PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
 
 
-async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> Reason | None:
+async def find_mismatch(
+    monitor: Monitor, trust_store: TrustStore, reason: Reason, pace: Pace = unpaced
+) -> Reason | None:
     """Return a reason that names the protocol the server expects, if that explains ``reason``."""
     if reason.kind not in ("not-http", "other") or reason.cause or reason.redirected_to:
         return None
     if http.is_body_mismatch(monitor, reason):
         return None
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
-        if await _is_http2_only(monitor, trust_store, reason):
+        if await _is_http2_only(monitor, trust_store, reason, pace):
             # Keep the kind "not-http", by which auto-detection falls back to a TCP check.
             return Reason(reason.kind, cause="http2")
-    has_hung_up = reason == CLOSED.reason
-    return EXPECTS_PROXY_REASON if has_hung_up and await expects_proxy_protocol(monitor) else None
+    if reason != CLOSED.reason:
+        return None
+    await pace()
+    return EXPECTS_PROXY_REASON if await expects_proxy_protocol(monitor) else None
 
 
-async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> bool:
+async def _is_http2_only(
+    monitor: Monitor, trust_store: TrustStore, reason: Reason, pace: Pace
+) -> bool:
+    if monitor.protocol == "http" and reason.kind != "not-http":
+        return False
+    await pace()
     if monitor.protocol == "http":
-        return reason.kind == "not-http" and await _responds_to_preface(monitor)
+        return await _responds_to_preface(monitor)
     if await _negotiate_alpn(monitor, trust_store.context_for(monitor)) == "http/1.1":
         return False
+    await pace()
     return await _negotiate_alpn(monitor, await trust_store.build_http2_context(monitor)) == "h2"
 
 

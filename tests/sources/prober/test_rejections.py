@@ -1,4 +1,4 @@
-"""Status 429 passes a check, but a rate limit returns it without asking the application."""
+"""A limiter responds without asking the application, so its response is no evidence."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, RETRY_RESULT, CheckResult
+from dnslb.sources.prober.scheduling.request_budget import QUIET_S
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, HostingSim
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
@@ -78,7 +79,7 @@ def test_clear_waits_for_a_response_from_the_application(interval_s, response, e
     server.response = response
     cleared_at = sim.now
     while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
-        assert sim.now < cleared_at + 3
+        assert sim.now < cleared_at + 5
         sim.run_until(sim.now + 0.02)
     assert server.admitted_at > cleared_at
     assert sim.schedule.probes[monitor].vote.value == expected_vote
@@ -94,19 +95,21 @@ def test_clear_does_not_accept_a_rejection_because_of_an_old_one():
     while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
         assert sim.now < cleared_at + 5
         sim.run_until(sim.now + 0.02)
-    assert sim.schedule.probes[monitor].vote.value == DOWN
+    assert sim.schedule.probes[monitor].vote.value != UP
 
 
-@pytest.mark.parametrize(("expect", "recovery_s"), [(OK_RANGES, 13), ((200, 299, 429, 429), 1)])
-def test_server_recovers_if_it_returns_only_429_after_a_restart(expect, recovery_s):
+@pytest.mark.parametrize(
+    ("expect", "votes"), [(OK_RANGES, [UP, DOWN]), ((200, 299, 429, 429), [UP, DOWN, UP])]
+)
+def test_server_that_changes_to_429_for_good_recovers_only_if_expect_lists_it(expect, votes):
     """Like Vault, which comes back as a standby."""
     server = LimitedServer(0)
     _, sim = simulate(server, expect=expect)
     server.response = (CheckResult(False, REFUSED), 0.001)
     sim.run_until(sim.now + 30)
     server.response = REJECTION
-    sim.run_until(sim.now + recovery_s)
-    assert distinct_votes(sim) == [UP, DOWN, UP]
+    sim.run_until(sim.now + 300)
+    assert distinct_votes(sim) == votes
 
 
 def test_new_agent_votes_a_failed_application_down():
@@ -125,15 +128,15 @@ def test_rejected_retry_does_not_cancel_a_failure_beside_an_idle_connection(earl
     server.response = (RETRY_RESULT, 0.005)
     sim.run_until(server.admitted_at + 10.01)
     server.response = ERROR
-    sim.run_until(sim.now + 3)
+    sim.run_until(sim.now + QUIET_S + 6)
     assert distinct_votes(sim) == [UP, DOWN]
 
 
-def test_rejected_regular_checks_of_a_healthy_server_are_not_repeated():
+def test_healthy_server_stays_up_behind_a_limit_below_its_regular_checks():
     monitor, sim = simulate(LimitedServer(25))
     sim.start_times_by_monitor.clear()
     sim.run_until(sim.now + 100)
-    assert len(sim.start_times_by_monitor[monitor]) == 10
+    assert len(sim.start_times_by_monitor[monitor]) <= 20
     assert distinct_votes(sim) == [UP]
 
 
@@ -231,7 +234,7 @@ def test_pages_that_always_return_429_start_and_recover_beside_a_broken_one(name
     sim = LimitedHostingSim(server, name_count=name_count, interval_s=interval_s)
     broken_page, *pages = sim.pages
     sim.fail([broken_page])
-    assert sim.run(20).reported(pages) == {UP}
+    assert sim.started().reported(pages) == {UP}
     sim.restart_server()
     sim.fail([broken_page])
     assert sim.run(20).reported(pages) == {UP}

@@ -1,0 +1,162 @@
+"""Decides whether a response to a website check is the website's own, or may be a limiter's.
+
+A *rejection* is a 429 or 403 that the website does not usually pass with, or a 503 within `PAUSE_S`
+of an admitted request. It is no evidence: the vote stays as it is, and the check is repeated. If
+the website then gives another response, that confirms a limiter.
+
+Once a website, or its whole address, has given nothing else for `PATIENCE_S`, the first of these
+rules that fits applies:
+
+| the rejection                                                     | result                       |
+|-------------------------------------------------------------------|------------------------------|
+| is a 403 or 503, and no limiter with that status is confirmed     | failure                      |
+| passes the check, and the website has never given another status  | pass, as on a Vault standby  |
+| comes from a website that is down, or works on another server     | failure                      |
+| any other                                                         | unknown, which is a warning  |
+
+A status that is listed in ``expect`` is an ordinary pass.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Protocol
+
+from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN
+from dnslb.sources.prober.result import REFUSED, CheckResult, failed, inconclusive
+from dnslb.sources.prober.scheduling.request_budget import PATIENCE_S, RequestBudget, jitter
+from dnslb.sources.prober.scheduling.vote import Vote
+
+_ADVICE = "if that is a rate limit or a ban, exempt the agents from it"
+_CLOCK_MARGIN_S = 0.01
+"""A check that is timed for the end of `PATIENCE_S` may start slightly early."""
+
+
+class StatusMemory(Protocol):
+    """The usual status code of each website, by `Website.key`."""
+
+    def get(self, key: str, default: int, /) -> int: ...
+
+    def __setitem__(self, key: str, status: int, /) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class Website:
+    """One URL on one address. It outlives its checks, which detection replaces."""
+
+    key: str
+    budget: RequestBudget
+    _usual_statuses: StatusMemory = field(repr=False)
+    rejected_since: float = math.inf
+    """Since when every response has been a rejection."""
+    _patience_ends_at: float = math.inf
+    _rejected_status: int = 0
+    _is_own_failure: bool = False
+    """Whether those rejections have counted as the website's own, and so confirm no limiter."""
+
+    @property
+    def is_rejected(self) -> bool:
+        return self.rejected_since != math.inf
+
+    @property
+    def _usual_status(self) -> int:
+        """The latest status below 500 that was the website's own; 0 if there has been none."""
+        return self._usual_statuses.get(self.key, 0)
+
+    def is_rejection(self, vote: Vote, result: CheckResult, *, is_hurried: bool) -> bool:
+        """Return whether a limiter may have given ``result``.
+
+        ``is_hurried`` is whether the request closely followed one that was admitted.
+        """
+        status = result.http_status
+        if status == HTTPStatus.SERVICE_UNAVAILABLE:
+            return is_hurried and not result.healthy and vote.state != "down"
+        if status not in (HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS):
+            return False
+        if not result.healthy:
+            return True
+        if status == self._usual_status or not is_page_check(vote.monitor):
+            return False
+        # Detection has chosen a check that accepts 403, so the website may always have returned it.
+        return status == HTTPStatus.TOO_MANY_REQUESTS or bool(self._usual_status)
+
+    def record_response(self, result: CheckResult, now: float) -> None:
+        """Record a result that is no rejection."""
+        status = result.http_status or (HTTPStatus.OK.value if result.healthy else 0)
+        if not status and result.reason != REFUSED:
+            return  # A limiter may also drop connections, or let one request through to a hang.
+        if status:
+            self.budget.record_response()
+        if result.healthy or 0 < status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            self.budget.admitted_at = now
+            self._usual_statuses[self.key] = status
+        if (
+            self.is_rejected
+            and status not in (0, self._rejected_status)
+            and not self._is_own_failure
+        ):
+            self.budget.confirm_limiter(self._rejected_status, self.rejected_since, now)
+        self.rejected_since = math.inf
+        self._is_own_failure = False
+
+    def record_rejection(self, result: CheckResult, now: float) -> None:
+        status = self._rejected_status = result.http_status
+        if not self.is_rejected:
+            self.rejected_since = now
+            self._patience_ends_at = min(self.budget.rejecting_since, now) + PATIENCE_S
+            # After a restart, a website that is known to be forbidden needs no patience again.
+            self._is_own_failure = status == self._usual_status == HTTPStatus.FORBIDDEN
+            # A ban outlasts a pause.
+            if status != HTTPStatus.FORBIDDEN and not self.has_outlasted_patience(now):
+                self.budget.pause(now)
+        # A few suspended websites must not stop the checks of all others on their address.
+        if not (self._is_own_failure and self.budget.admitted_at > now - PATIENCE_S):
+            self.budget.record_rejection(now)
+
+    def has_outlasted_patience(self, now: float) -> bool:
+        return self._is_own_failure or now >= self._patience_ends_at - _CLOCK_MARGIN_S
+
+    def is_in_doubt(self, now: float) -> bool:
+        """Return whether the website is rejected, and another rejection would be no evidence."""
+        return self.is_rejected and not self.has_outlasted_patience(now)
+
+    def repeat_at(self, now: float) -> float:
+        """Return when to repeat a rejected check. The delay grows, up to `PATIENCE_S`."""
+        if self.has_outlasted_patience(now):
+            return math.inf if self._is_own_failure else now + PATIENCE_S
+        delay_s = jitter(now) * (now - self.rejected_since)
+        return min(now + delay_s, self._patience_ends_at)
+
+    def conclude(
+        self, vote: Vote, result: CheckResult, works_elsewhere: Callable[[], bool], now: float
+    ) -> CheckResult:
+        """Return the result that stands for a rejection which has outlasted `PATIENCE_S`.
+
+        A failure that is not the check's own has no status code, so detection cannot learn it.
+        """
+        status = result.http_status
+        is_confirmed = self.budget.limiter_status(now) == status and not self._is_own_failure
+        if not is_confirmed and status != HTTPStatus.TOO_MANY_REQUESTS:
+            self._is_own_failure = True
+            if result.healthy:
+                return failed(f"HTTP {status} instead of {self._usual_status}; {_ADVICE}")
+            if status == HTTPStatus.FORBIDDEN:
+                self._usual_statuses[self.key] = status
+            return result
+        if not is_confirmed and result.healthy and not self._usual_status:
+            self.record_response(result, now)
+            return result
+        if vote.reported_value == DOWN or works_elsewhere():
+            return failed(f"the server returns only HTTP {status}; {_ADVICE}")
+        return inconclusive(f"the server returns only HTTP {status}; {_ADVICE}")
+
+
+def website_key(monitor: Monitor) -> str:
+    """Return the `Website.key` of a check, which is stored."""
+    method = "OPTIONS" if is_options_check(monitor) else "GET"
+    return f"{monitor.host_port} {method} {monitor.host_header}{monitor.path}"
