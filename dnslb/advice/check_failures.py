@@ -23,6 +23,15 @@ def client_cert_expiry_warning(path: str, expires_wall: float) -> str:
     )
 
 
+def describe_limiter(address: str, status: int) -> str:
+    """Return the warning for an address that has rejected a command's requests."""
+    return (
+        f"{address} seems to have a rate limit or a ban, because it rejected some requests with "
+        f"HTTP {status}. The agents send it fewer than two requests a second, and slow down if it "
+        "rejects those; exempt them if its limit is lower"
+    )
+
+
 def cause_advice(cause: FailureCause) -> str:
     """Return how to fix a check that fails because of ``cause``."""
     match cause:

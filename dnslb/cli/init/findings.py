@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple
 from dnslb.advice.check_failures import (
     CA_ADVICE,
     describe_detection_failure,
+    describe_limiter,
     detection_failure_advice,
 )
 from dnslb.api.text import join_limited, plural
@@ -81,13 +82,14 @@ def findings_of(survey: SurveyedName) -> list[Finding]:
     if survey.port:
         return list(_service_findings(survey))
     assert web_result is not None
+    limiters = [Finding("warning", describe_limiter(*limiter)) for limiter in web_result.limiters]
     if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
         problem = _describe_no_website(survey.name, web_result.detections)
         problem += f". {UDP_ADVICE}" if survey.has_no_service else ""
         if web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
-        return [Finding("warning", problem)]
-    return list(_website_findings(survey, web_result, web_result.auto_check))
+        return [Finding("warning", problem), *limiters]
+    return [*_website_findings(survey, web_result, web_result.auto_check), *limiters]
 
 
 def describe_findings(surveyed_name: SurveyedName) -> str:

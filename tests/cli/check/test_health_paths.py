@@ -9,7 +9,7 @@ import pytest
 import trio
 import trustme
 
-from dnslb.cli.check import endpoints
+from dnslb.cli.check import endpoints, first_results
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -34,6 +34,7 @@ def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
             )
 
         monkeypatch.setattr(endpoints, "check_once", check_once)
+        monkeypatch.setattr(first_results, "check_once", check_once)
         config = ConfigLoader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         return list(
             map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failures)

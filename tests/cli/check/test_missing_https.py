@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.cli.check import endpoints, main
+from dnslb.cli.check import endpoints, first_results, main
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
@@ -26,7 +26,7 @@ async def test_healthy_server_without_https_gets_a_warning_if_another_has_it(
         is_closed = monitor.host_port in closed_ports
         return CheckResult(False, Reason("refused")) if is_closed else PASS_RESULT
 
-    monkeypatch.setattr(endpoints, "check_once", check_once)
+    monkeypatch.setattr(first_results, "check_once", check_once)
     summary = await endpoints.check_endpoints_once(ConfigLoader(tmp_path).load(TOML).loadbalancers)
     assert len(summary.notices) == warning_count
     for warning in summary.notices:
@@ -38,7 +38,7 @@ def test_warnings_that_are_not_shown_are_counted(tmp_path, monkeypatch, capsys):
         is_closed = monitor.host_port == "127.0.0.2:443"
         return CheckResult(False, Reason("refused")) if is_closed else PASS_RESULT
 
-    monkeypatch.setattr(endpoints, "check_once", check_once)
+    monkeypatch.setattr(first_results, "check_once", check_once)
     monkeypatch.setattr(main, "FAILURES_SHOWN_MAX", 1)
     path = tmp_path / "dnslb.toml"
     path.write_text(f'{TOML}\n"b.example" = ["web"]\n"c.example" = ["web"]')

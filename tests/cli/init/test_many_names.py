@@ -2,7 +2,6 @@
 
 from collections import Counter
 from dataclasses import replace
-from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -13,6 +12,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.probes import web_probe
 from dnslb.cli.init.survey import SurveyedName, probe_names
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.sources.prober.result import CheckResult
 from tests.cli.init.sample_data import BIND_ZONE_LOCATION
 
 ADDRESSES = ("192.0.2.1", "192.0.2.2")
@@ -41,7 +41,7 @@ def loads(monkeypatch):
         recorded.append(in_flight[monitor.host_port])
         await trio.sleep(10)
         in_flight[monitor.host_port] -= 1
-        return SimpleNamespace(failure=Reason("timeout"))
+        return CheckResult(False, Reason("timeout"))
 
     monkeypatch.setattr(web_probe, "check_once", check_once)
     monkeypatch.setattr(web_probe.WebProber, "load_ca_certificates", AsyncMock())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol
 
 import trio
@@ -32,6 +32,7 @@ PAUSES_MAX = 8
 _GATEWAY_ERROR_CODES = frozenset({502, 503, 504})
 
 SendError = Literal["timeout", "error"]
+LimiterCallback = Callable[[str, int], None]
 _CONDITION_HEADERS = {"If-None-Match": "*"}
 
 
@@ -48,9 +49,15 @@ class RequestLimitReached(Exception):
 
 
 class SearchClient:
-    """Sends the requests of one search within its limits, and remembers each response."""
+    """Sends the requests of one search within its limits, and remembers each response.
 
-    def __init__(self, send_request: RequestSender, servers: Sequence[str]) -> None:
+    ``on_limiter`` is called with the server and the status code when a retry shows a rate limit.
+    """
+
+    def __init__(
+        self, send_request: RequestSender, servers: Sequence[str], on_limiter: LimiterCallback
+    ) -> None:
+        self._on_limiter = on_limiter
         self._send_request = send_request
         self._servers = servers
         self._responses: dict[tuple[str, Method, str], ClientResponse | SendError] = {}
@@ -151,6 +158,8 @@ class SearchClient:
             if status_of(response) != status:
                 self._pause_counts[server] = 0
                 self.is_rate_limited |= status == 503
+                if status_of(response):
+                    self._on_limiter(server, status)
         if is_outage(response):
             self.failing_servers.add(server)
         self._timeout_counts[server] += response == "timeout"

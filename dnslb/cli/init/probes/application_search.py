@@ -59,6 +59,7 @@ from dnslb.cli.init.probes.application_check import (
 )
 from dnslb.cli.init.probes.application_client import (
     REQUESTS_MAX,
+    LimiterCallback,
     RequestSender,
     SearchClient,
 )
@@ -122,13 +123,14 @@ async def find_application_check(
     path: str = "",
     host: str = "",
     proxy: ProxyConfig = EMPTY_PROXY_CONFIG,
+    on_limiter: LimiterCallback = lambda server, status: None,
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
     All of ``servers`` must already respond to requests for the site ``host``. ``path`` is
     the health path that the operator has chosen, if any.
     """
-    client = SearchClient(send_request, servers)
+    client = SearchClient(send_request, servers, on_limiter)
     search = _ApplicationSearch(client, path, host, proxy)
     with trio.move_on_after(SEARCH_TIMEOUT_S):
         for server in servers[:SEARCHED_SERVERS_MAX]:

@@ -7,12 +7,13 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from http import HTTPStatus
 
 import trio
 
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.application_check import ApplicationCheck
-from dnslb.cli.init.probes.application_client import SendError
+from dnslb.cli.init.probes.application_client import RequestSender, SendError, status_of
 from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import (
@@ -45,8 +46,15 @@ from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expec
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
 from dnslb.sources.prober.checks.web.codec import CLOSED
-from dnslb.sources.prober.checks.web.http import TrustStore, first_target, send_request, server_name
-from dnslb.sources.prober.result import CheckFailed
+from dnslb.sources.prober.checks.web.http import (
+    Pace,
+    TrustStore,
+    first_target,
+    send_request,
+    server_name,
+)
+from dnslb.sources.prober.one_off_budget import OneOffBudget
+from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 CONCURRENCY_MAX = 200
 REQUEST_TIMEOUT_S = 5.0
@@ -83,6 +91,8 @@ class WebProbeResult:
     """The version of the PROXY protocol that the servers expect, if any."""
     path: str = ""
     """The path that ``detections`` refers to, if the search replaced a front page that fails."""
+    limiters: tuple[tuple[str, int], ...] = ()
+    """The servers that have a rate limit or a ban, each with the status code of its rejections."""
 
     @property
     def settings(self) -> dict[str, object]:
@@ -108,6 +118,7 @@ class WebProber:
         self._names_by_address = names_by_address
         self._trust = trust or TrustStore()
         self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
+        self._budget = OneOffBudget(self._limiter)
         # One lock per server, so that the searches for its names do not all hit it at once.
         self._locks_by_server: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
         # By address and port: the latest request's timeout, and whether connecting times out too.
@@ -131,8 +142,9 @@ class WebProber:
         if result.auto_check is None and is_rejected and await self._expects_proxy_header(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
             if (retry_result := await self._probe_servers(proxied, path)).auto_check is not None:
-                return replace(retry_result, proxy_protocol="v2")
-        return result
+                result = replace(retry_result, proxy_protocol="v2")
+        statuses = ((address, self._budget.limiter_status(address)) for address in addresses)
+        return replace(result, limiters=tuple(pair for pair in statuses if pair[1]))
 
     async def _expects_proxy_header(self, endpoints: Sequence[Endpoint]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
@@ -205,9 +217,31 @@ class WebProber:
         ``host`` is the Host header, which may include a port.
         """
         transport = self._send_with_proxy_header if proxy_protocol else self._send_request
-        send = partial(transport, auto_check, host)
+        send = partial(self._send_within_budget, partial(transport, auto_check, host))
         proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
-        return await find_application_check(send, addresses, path, host, proxy)
+        return await find_application_check(
+            send, addresses, path, host, proxy, self._budget.confirm_limiter
+        )
+
+    async def _send_within_budget(
+        self,
+        send: RequestSender,
+        address: str,
+        method: Method,
+        path: str,
+        headers: Mapping[str, str] = {},
+    ) -> ClientResponse | SendError:
+        async def request(pace: Pace) -> ClientResponse | SendError:
+            await pace()
+            return await send(address, method, path, headers)
+
+        def tested_status(response: ClientResponse | SendError) -> int:
+            """Leave 503 to the search, which chooses other settings for such a rate limit."""
+            status = status_of(response)
+            return 0 if status == HTTPStatus.SERVICE_UNAVAILABLE else status
+
+        async with self._locks_by_server[address]:
+            return await self._budget.send(address, request, tested_status) or "error"
 
     async def _send_with_proxy_header(
         self,
@@ -231,13 +265,12 @@ class WebProber:
             http=HttpOptions(method, check_headers, body="x"),
             proxy_protocol="v2",
         )
-        async with self._locks_by_server[address], self._limiter:
-            with trio.move_on_after(REQUEST_TIMEOUT_S):
-                try:
-                    response = await send_request(monitor, first_target(monitor), self._trust, None)
-                except CheckFailed:
-                    return "error"
-                return ClientResponse(response.status, response.headers, response.body)
+        with trio.move_on_after(REQUEST_TIMEOUT_S):
+            try:
+                response = await send_request(monitor, first_target(monitor), self._trust, None)
+            except CheckFailed:
+                return "error"
+            return ClientResponse(response.status, response.headers, response.body)
         return "timeout"
 
     async def _send_request(
@@ -257,8 +290,7 @@ class WebProber:
         try:
             name = host.partition(":")[0]
             request = client.build_request(method, url, headers=headers, server_name=name)
-            async with self._locks_by_server[address], self._limiter:
-                return await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=bytes_max)
+            return await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.response or "error"
         except HttpFailure as failure:
@@ -269,12 +301,19 @@ class WebProber:
     async def _run_check(self, endpoint: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._names_by_address[endpoint.address])
         monitor = endpoint.monitor
-        async with self._limiter:
+
+        async def request(pace: Pace) -> CheckResult:
             # Otherwise, each of thousands of names would wait for the same firewall or failed host.
             timeout = self._timeouts.get(monitor.host_port)
             if timeout is not None and await self._drops_connections(monitor):
-                return timeout
-            failure = (await check_once(monitor, context)).failure
+                return CheckResult(False, timeout)
+            return await check_once(monitor, context._replace(pace=pace))
+
+        result = await self._budget.send(monitor.host, request, lambda result: result.http_status)
+        assert result is not None, "init has no deadline"
+        if 0 < result.http_status == self._budget.limiter_status(monitor.host):
+            return Reason("not-checked", f"a rate limit or a ban returns HTTP {result.http_status}")
+        failure = result.failure
         if failure is not None and failure.kind == "timeout":
             self._timeouts[monitor.host_port] = failure
         else:
@@ -320,14 +359,22 @@ class WebProber:
         pages = []
         for host in (monitor.host_header, NONEXISTENT_HOST):
             probe = replace(monitor, host_header=host, http=options, expect=OK_RANGES)
-            async with self._limiter:
-                try:
-                    with trio.fail_after(monitor.timeout_s):
-                        response = await send_request(probe, first_target(probe), self._trust, None)
-                except (CheckFailed, trio.TooSlowError):
-                    return None
-            pages.append((response.status, response.body))
-        return pages[0][1] if pages[0] == pages[1] and pages[0][0] == 200 else None
+            request = partial(self._fetch_page, probe)
+            page = await self._budget.send(probe.host, request, lambda page: page[0])
+            if page is None or page[0] != HTTPStatus.OK:
+                return None
+            pages.append(page[1])
+        return pages[0] if pages[0] == pages[1] else None
+
+    async def _fetch_page(self, monitor: Monitor, pace: Pace) -> tuple[int, bytes]:
+        """Return the status code and the body of a response; 0 as the status if there is none."""
+        await pace()
+        try:
+            with trio.fail_after(monitor.timeout_s):
+                response = await send_request(monitor, first_target(monitor), self._trust, None)
+        except (CheckFailed, trio.TooSlowError):
+            return 0, b""
+        return response.status, response.body
 
     async def find_open_port(self, addresses: Sequence[str]) -> int:
         """Return the port in `COMMON_PORTS` that is open on the most servers, or 0 if none is."""

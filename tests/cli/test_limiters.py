@@ -1,0 +1,118 @@
+"""``dnslb check`` and ``init`` slow down for a limiter, and do not blame the websites."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from dnslb.cli.check import first_results
+from dnslb.cli.check.endpoints import CHECK_S_MAX, check_endpoints_once
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.findings import findings_of
+from dnslb.cli.init.probes import web_probe
+from dnslb.cli.init.survey import SurveyedName, probe_names
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.net.http.client import ClientResponse
+from dnslb.sources.prober.checks.web.http import TrustStore
+from tests.cli.init.sample_data import BIND_ZONE_LOCATION
+from tests.scorecard.limiters import LIMITERS
+from tests.sources.prober.guarded_sim import result_of
+
+ADDRESS = "192.0.2.1"
+NAMES = [f"s{number}.example.org" for number in range(30)]
+
+
+class Server:
+    """Responds in place of the network."""
+
+    def __init__(self):
+        self.limiter = None
+        self.status_by_name = {}
+        self.request_times = []
+
+    async def respond(self, name):
+        now = trio.current_time()
+        self.request_times.append(now)
+        is_admitted = self.limiter is None or self.limiter.admits(now)
+        await trio.sleep(0.01)
+        return self.status_by_name.get(name, 200) if is_admitted else self.limiter.status
+
+    async def check_once(self, monitor, context):
+        await context.pace()
+        status = await self.respond(monitor.host_header)
+        return result_of(monitor, status)
+
+    async def send_request(self, auto_check, host, address, method, path, headers):
+        return ClientResponse(await self.respond(host), {}, b"")
+
+    async def fetch_page(self, monitor, pace):
+        await pace()
+        return await self.respond(monitor.host_header), monitor.host_header.encode()
+
+
+@pytest.fixture
+def server(monkeypatch):
+    server = Server()
+    monkeypatch.setattr(first_results, "check_once", server.check_once)
+    monkeypatch.setattr("dnslb.cli.check.http_diagnosis.check_once", server.check_once)
+    monkeypatch.setattr(web_probe, "check_once", server.check_once)
+    monkeypatch.setattr(web_probe.WebProber, "_send_request", server.send_request)
+    monkeypatch.setattr(web_probe.WebProber, "_fetch_page", server.fetch_page)
+    monkeypatch.setattr(web_probe.WebProber, "load_ca_certificates", AsyncMock())
+    monkeypatch.setattr(TrustStore, "reload_cas", AsyncMock())
+    return server
+
+
+def load_balancers():
+    check_sets = {
+        name: checks_before_detection([template_endpoint(name, ADDRESS)]) for name in NAMES
+    }
+    return [LoadBalancer(name, checks.checks, visits=checks) for name, checks in check_sets.items()]
+
+
+async def test_check_is_not_paced_without_a_rejection(server, autojump_clock):
+    summary = await check_endpoints_once(load_balancers())
+    assert (summary.n_up, summary.notices) == (len(NAMES), ())
+    assert set(server.request_times) == {0}
+
+
+@pytest.mark.parametrize("limiter_name", LIMITERS)
+async def test_check_reports_the_limiter_within_its_time_limit(
+    server, autojump_clock, limiter_name
+):
+    server.limiter = LIMITERS[limiter_name]()
+    summary = await check_endpoints_once(load_balancers())
+    assert trio.current_time() <= CHECK_S_MAX
+    assert summary.failures == ()
+    (notice,) = summary.notices
+    assert f"{ADDRESS} seems to have a rate limit" in notice.sentence
+    assert f"HTTP {server.limiter.status}" in notice.sentence
+    assert summary.n_up == summary.n_run < len(NAMES)
+    assert sum(at > 0.1 for at in server.request_times) < 2 * CHECK_S_MAX
+
+
+@pytest.mark.parametrize("failed_count", [1, len(NAMES)])
+async def test_check_still_reports_websites_that_return_503(server, autojump_clock, failed_count):
+    server.status_by_name = dict.fromkeys(NAMES[:failed_count], 503)
+    summary = await check_endpoints_once(load_balancers())
+    assert {failure.name for failure in summary.failures} == set(NAMES[:failed_count])
+    assert (summary.n_run, summary.notices) == (len(NAMES), ())
+    assert trio.current_time() < 6
+
+
+@pytest.mark.parametrize("limiter_name", LIMITERS)
+async def test_init_detects_every_website_behind_a_limiter(server, autojump_clock, limiter_name):
+    server.limiter = LIMITERS[limiter_name]()
+    location = replace(BIND_ZONE_LOCATION, zone="example.org")
+    sites = [SurveyedName(name, location, ExistingRecords((ADDRESS,)), 0) for name in NAMES[:8]]
+    surveys = await probe_names(sites)
+    for survey in surveys:
+        assert (survey.web.auto_check.protocol, survey.web.auto_check.status) == ("https", 200)
+        assert findings_of(survey)[0].level == ""
+    assert any("seems to have a rate limit" in f.text for s in surveys for f in findings_of(s))
+    last_times = server.request_times[-20:]
+    assert last_times[-1] - last_times[0] > 10
