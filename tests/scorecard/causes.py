@@ -32,8 +32,4 @@ CAUSES = {
         "A name's last IPv6 address is withdrawn 15 s later than others, which is too late for "
         "dual-stack clients if it hangs. IPv6-only clients then lose the name."
     ),
-    "rejection-fails": "dnslb's own checks trip a limiter, whose 503 or 403 counts as a failure.",
-    "rejection-passes": (
-        "dnslb's own checks trip a limiter, whose 429 or learned 403 lets a failed server pass."
-    ),
 }
