@@ -14,7 +14,7 @@ from dnslb.api.server_names import group_by_server
 from dnslb.api.shell_completion import FILES, SHELLS
 from dnslbctl import cli
 from dnslbctl.client import Reply
-from dnslbctl.pages.changes import summarize_address_diff
+from dnslbctl.render.changes import summarize_address_diff
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 from dnslbctl.text.output import sanitize
 

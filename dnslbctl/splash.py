@@ -9,7 +9,7 @@ import sys
 import threading
 
 from dnslbctl.client import Client, Failed
-from dnslbctl.pages.status import status_page
+from dnslbctl.render.status import status_page
 from dnslbctl.text.output import Terminal
 
 _ENTER_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l"

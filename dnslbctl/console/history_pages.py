@@ -17,8 +17,8 @@ from dnslbctl.console.screens.incidents import IncidentsScreen
 from dnslbctl.console.screens.page import TextPageScreen
 from dnslbctl.console.screens.uptime import UptimeScreen
 from dnslbctl.console.terminal.styles import TextStyler
-from dnslbctl.pages.incidents import timeline_page
-from dnslbctl.pages.server_availability import server_availability_page
+from dnslbctl.render.incidents import timeline_page
+from dnslbctl.render.server_availability import server_availability_page
 from dnslbctl.text.output import Terminal, paragraph, record_value, sanitize
 
 

@@ -28,8 +28,8 @@ from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
-from dnslbctl.pages.headline import headline
-from dnslbctl.pages.overview import (
+from dnslbctl.render.headline import headline
+from dnslbctl.render.overview import (
     client_impact_lines,
     drained_servers_lines,
     overview,

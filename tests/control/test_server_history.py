@@ -12,7 +12,7 @@ from dnslb.control.history.incidents import IncidentQueries, collect_incidents
 from dnslb.control.history.server_availability import add_server_names, server_availability
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.views.status import LogEntry, OpenIncident
-from dnslbctl.pages.availability import to_csv
+from dnslbctl.render.availability import to_csv
 from dnslbctl.state.routine_failures import routine_failures
 from tests.doubles.operations import ep, make_lb_view, make_status
 

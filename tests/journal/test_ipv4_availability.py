@@ -11,7 +11,7 @@ from dnslb.control.history.queries import HistoryQueries
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.election.cluster import MemberResponses
-from dnslbctl.pages.availability import availability_page
+from dnslbctl.render.availability import availability_page
 from dnslbctl.text.output import Terminal
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.dual_stack import PRIMARY, PRIMARY_V4, PRIMARY_V6, STANDBY, settings_of

@@ -30,7 +30,7 @@ from dnslbctl.console.forms.base import (
     format_command_line,
 )
 from dnslbctl.console.forms.preview import PreviewedForm, text_line, warning_line
-from dnslbctl.pages.changes import difference_lines, record_heading
+from dnslbctl.render.changes import difference_lines, record_heading
 from dnslbctl.state.held_withdrawals import (
     allows_bulk_approval,
     describe_effects,

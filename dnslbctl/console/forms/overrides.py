@@ -23,7 +23,7 @@ from dnslbctl.console.forms.preview import (
     warning_line,
 )
 from dnslbctl.console.forms.scope import NO_SCOPE, EndpointScope, endpoint_scope
-from dnslbctl.pages.changes import summarize_address_diff
+from dnslbctl.render.changes import summarize_address_diff
 from dnslbctl.state.balancer_model import EndpointRow, RowKey
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import describe_override

@@ -10,7 +10,7 @@ from dnslb.api.servers import server_id
 from dnslbctl.console.forms.base import Command, Field
 from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, text_line
-from dnslbctl.pages.servers import server_line
+from dnslbctl.render.servers import server_line
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import RenderContext
 from dnslbctl.text.output import Line, record_value, sanitize

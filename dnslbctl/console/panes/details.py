@@ -1,6 +1,6 @@
 """Builds the details shown for the selected row of each pane. No I/O.
 
-This module looks the row up in the view model, and `dnslbctl.pages` renders it. Longer
+This module looks the row up in the view model, and `dnslbctl.render` renders it. Longer
 explanations, such as `why`, are fetched from the daemon instead.
 """
 
@@ -13,13 +13,13 @@ from dnslb.api import messages
 from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.rows import CHANGES, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.console.steered_rows import SteeredKey, find_steered, steered_lines
-from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
-from dnslbctl.pages.changes import change_lines, folded_change_lines
-from dnslbctl.pages.endpoints import endpoint_lines
-from dnslbctl.pages.events import event_detail_lines
-from dnslbctl.pages.members import cluster_line, member_lines
-from dnslbctl.pages.servers import server_lines, stop_lines
-from dnslbctl.pages.why import balancer_lines
+from dnslbctl.render.alerts import OUTAGE_KIND, alert_lines
+from dnslbctl.render.changes import change_lines, folded_change_lines
+from dnslbctl.render.endpoints import endpoint_lines
+from dnslbctl.render.events import event_detail_lines
+from dnslbctl.render.members import cluster_line, member_lines
+from dnslbctl.render.servers import server_lines, stop_lines
+from dnslbctl.render.why import balancer_lines
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.held_withdrawals import held_withdrawals
 from dnslbctl.state.server_index import ServerKey

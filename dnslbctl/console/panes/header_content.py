@@ -13,9 +13,9 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.text import and_more
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.pages.alerts import held_and_rejected_counts, root_cause_alerts
-from dnslbctl.pages.headline import DRY_RUN_LABEL, headline, is_health_unknown
-from dnslbctl.pages.overview import client_impact_banner
+from dnslbctl.render.alerts import held_and_rejected_counts, root_cause_alerts
+from dnslbctl.render.headline import DRY_RUN_LABEL, headline, is_health_unknown
+from dnslbctl.render.overview import client_impact_banner
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.text.output import Span, display_width, format_expiry, sanitize, short_duration
 from dnslbctl.text.record_age import records_as_of

@@ -15,7 +15,7 @@ from dnslb.api.server_names import (
 from dnslb.api.servers import server_id, shown_state, sort_servers
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.console.steered_rows import steered_keys, steered_search_text
-from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.render.alerts import root_cause_alerts
 from dnslbctl.state.balancer_model import BalancerModel, RowKey
 from dnslbctl.state.quorum import is_unreachable
 from dnslbctl.state.server_index import ServerKey

@@ -10,7 +10,7 @@ from dnslb.api.servers import server_id
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.steered_rows import SteeredKey
-from dnslbctl.pages.events import fold_message
+from dnslbctl.render.events import fold_message
 from dnslbctl.state.balancer_model import EndpointRow, RowKey
 from dnslbctl.state.held_withdrawals import held_withdrawals
 from dnslbctl.state.server_index import ServerKey

@@ -18,7 +18,7 @@ from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.column_layout import ColumnLayout
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.console.widgets.styled_text import StyledText
-from dnslbctl.pages.incidents import NO_INCIDENTS_TEXT, failure_cells, incident_cells
+from dnslbctl.render.incidents import NO_INCIDENTS_TEXT, failure_cells, incident_cells
 from dnslbctl.state.routine_failures import RoutineFailure, routine_failures
 from dnslbctl.text.output import Line, Span, sanitize
 

@@ -10,7 +10,7 @@ from dnslb.api.codec import from_time
 from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.rows import CHANGES
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.changes import summarize_server_diff
+from dnslbctl.render.changes import summarize_server_diff
 from dnslbctl.text.output import Span, format_time_left, sanitize
 
 

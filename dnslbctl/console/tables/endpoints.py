@@ -12,7 +12,7 @@ from dnslbctl.console.steered_rows import SteeredKey, find_steered, steered_cell
 from dnslbctl.console.tables.servers import ServerTable
 from dnslbctl.console.tables.table import Column, Table
 from dnslbctl.console.widgets.column_layout import ColumnLayout
-from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
+from dnslbctl.render.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.state.balancer_model import BalancerModel, EndpointRow, RowKey
 from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text import sparkline

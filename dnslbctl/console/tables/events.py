@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from dnslbctl.console.folded_rows import FoldKey
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.events import event_message, fold_message
+from dnslbctl.render.events import event_message, fold_message
 from dnslbctl.state.folding import Event
 from dnslbctl.text.display_terms import event_label
 from dnslbctl.text.output import Span, sanitize

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dnslb.api import messages
 from dnslbctl.console.rows import LAG_WARNING_ENTRIES, is_lagging
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.members import display_role
+from dnslbctl.render.members import display_role
 from dnslbctl.text.output import Span, sanitize, short_duration
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dnslb.api import messages
 from dnslb.api.servers import shown_state
 from dnslbctl.console.tables.table import Column, Table
-from dnslbctl.pages.servers import cause_cell, dns_cell, server_cell, state_cell
+from dnslbctl.render.servers import cause_cell, dns_cell, server_cell, state_cell
 from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text.output import Span, display_width, sanitize
 

@@ -4,7 +4,7 @@ import pytest
 
 from dnslb.control.metrics.alerts import INCIDENTS_PER_SCOPE_MAX, incident_series, root_cause_counts
 from dnslb.model.state.notified_incidents import Incident
-from tests.dnslbctl.pages.alert_setup import (
+from tests.dnslbctl.render.alert_setup import (
     WWW,
     start_healthy_sim,
     start_unmanaged_sim,

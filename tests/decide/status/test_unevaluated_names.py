@@ -15,7 +15,7 @@ from dnslb.daemon.assembly.lifecycle import Lifecycle
 from dnslb.daemon.reload import summarize_status
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.writes.work_order import SMALL_CHANGE_NAMES_MAX
-from dnslbctl.pages.headline import headline
+from dnslbctl.render.headline import headline
 from tests.control.metrics.samples import BUILD_INFO
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.many_names import NAME_COUNT, many_names_sim

@@ -25,7 +25,7 @@ from textual.widget import Widget
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 
-from dnslbctl.pages.overview import BANNER_DELAY_S
+from dnslbctl.render.overview import BANNER_DELAY_S
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.tmux_viewer import SCREENSHOT_DIR_VAR, THEME_ENVIRONS, THEME_VAR
 from tests.system.ports import HOST, free_port

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.control.watch import snapshot_chunks
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.pages.overview import client_impact_lines
+from dnslbctl.render.overview import client_impact_lines
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state

@@ -10,7 +10,7 @@ from dnslb.api.messages import Attention
 from dnslb.control.watch import snapshot_chunks
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.pages.overview import overview
+from dnslbctl.render.overview import overview
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state

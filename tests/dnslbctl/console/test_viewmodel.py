@@ -16,8 +16,8 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VerdictState
 from dnslbctl.console.forms.active_overrides import active_drain_form
 from dnslbctl.console.forms.approvals import build_republish_form
 from dnslbctl.console.forms.overrides import build_drain_form
-from dnslbctl.pages.overrides import overrides_page
-from dnslbctl.pages.overview import overview
+from dnslbctl.render.overrides import overrides_page
+from dnslbctl.render.overview import overview
 from dnslbctl.state.balancer_model import EndpointRow
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.display_terms import RenderContext

@@ -8,8 +8,8 @@ from dnslb.api.codec import to_time
 from dnslb.control.serializers import change_message
 from dnslb.decide.status import change_history
 from dnslb.model.dns.records import RRsetKey
-from dnslbctl.pages.changes import summarize_failover_times
-from dnslbctl.pages.events import fold_message
+from dnslbctl.render.changes import summarize_failover_times
+from dnslbctl.render.events import fold_message
 from dnslbctl.state import folding
 from dnslbctl.state.folding import fold_changes, fold_events
 from dnslbctl.text.failover_times import describe_cached_failures, failover_times_s

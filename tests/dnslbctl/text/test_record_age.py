@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.election.cluster import ClusterView
-from dnslbctl.pages.status import status_page
+from dnslbctl.render.status import status_page
 from dnslbctl.text.output import Terminal
 from dnslbctl.text.record_age import records_as_of
-from tests.dnslbctl.pages.messages import status
+from tests.dnslbctl.render.messages import status
 from tests.doubles.operations import NOW_WALL, ep, make_alert, make_lb_view, make_status
 
 NO_LEADER = ClusterView("candidate", 3, None, ())

@@ -23,7 +23,7 @@ from dnslb.providers.bind.primary_server import load_key
 from dnslbctl import cli
 from dnslbctl.client import Client
 from dnslbctl.connection.session import READ_TIMEOUT_S
-from dnslbctl.pages.headline import headline
+from dnslbctl.render.headline import headline
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.repository import ROOT
 from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace

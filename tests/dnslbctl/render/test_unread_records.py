@@ -1,7 +1,7 @@
 """The reason that status and the endpoint table give for unknown DNS records."""
 
-from dnslbctl.pages.status import unread_records_reason
-from tests.dnslbctl.pages.messages import status
+from dnslbctl.render.status import unread_records_reason
+from tests.dnslbctl.render.messages import status
 from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dnslbctl.pages.headline import headline
+from dnslbctl.render.headline import headline
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
-from tests.dnslbctl.pages.messages import status
+from tests.dnslbctl.render.messages import status
 
 FIRST, SECOND = "192.0.2.1", "192.0.2.2"
 

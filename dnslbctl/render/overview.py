@@ -8,17 +8,17 @@ from dnslb.api.codec import from_time
 from dnslb.api.server_names import (
     server_list,
 )
-from dnslbctl.pages.alerts import describe_held, incident_texts
-from dnslbctl.pages.changes import last_write, summarize_failover_times
-from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.servers import servers_summary, stop_rows
-from dnslbctl.pages.status import (
+from dnslbctl.render.alerts import describe_held, incident_texts
+from dnslbctl.render.changes import last_write, summarize_failover_times
+from dnslbctl.render.members import cluster_line
+from dnslbctl.render.servers import servers_summary, stop_rows
+from dnslbctl.render.status import (
     describe_failed_addresses,
     describe_flapping,
     dns_addresses_text,
     up_label,
 )
-from dnslbctl.pages.steering import steering_rows
+from dnslbctl.render.steering import steering_rows
 from dnslbctl.state.folding import history_cut_at
 from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text import sparkline

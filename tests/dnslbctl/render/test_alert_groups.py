@@ -15,7 +15,7 @@ from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
 from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
 from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
-from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
+from dnslbctl.render.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal
 from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import (
@@ -25,7 +25,7 @@ from tests.decide.controller_sim import (
     make_endpoint,
     settings,
 )
-from tests.dnslbctl.pages.alert_setup import (
+from tests.dnslbctl.render.alert_setup import (
     WWW,
     A,
     B,

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.pages.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
-from dnslbctl.pages.endpoints import (
+from dnslbctl.render.changes import SHOWN_MAX, addresses_per_cell, changes_page, is_rejected
+from dnslbctl.render.endpoints import (
     check_url,
     checks_own_address,
     format_round_trip,
     namer,
     summarize_votes,
 )
-from dnslbctl.pages.steering import steered_name_page
+from dnslbctl.render.steering import steered_name_page
 from dnslbctl.state.endpoint_filters import RANK_HEALTHY, endpoint_urgency, sort_endpoints
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import (

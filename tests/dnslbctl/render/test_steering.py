@@ -10,10 +10,10 @@ from dnslb.control.why import why_message
 from dnslb.model.steering import Pool, SteeredName, SteeredView, SteeringState
 from dnslb.model.views.status import Status
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.pages.headline import headline
-from dnslbctl.pages.overview import overview
-from dnslbctl.pages.status import status_page
-from dnslbctl.pages.why import why_page
+from dnslbctl.render.headline import headline
+from dnslbctl.render.overview import overview
+from dnslbctl.render.status import status_page
+from dnslbctl.render.why import why_page
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal, text_of
 from tests.control.watch_streams import watch_state

@@ -14,23 +14,23 @@ from dnslb.api.server_names import (
     server_of,
 )
 from dnslb.api.text import join_words
-from dnslbctl.pages.alerts import (
+from dnslbctl.render.alerts import (
     alerts_page,
     describe_held,
     held_and_rejected_counts,
     incident_texts,
     root_cause_alerts,
 )
-from dnslbctl.pages.changes import last_write, summarize_failover_times
-from dnslbctl.pages.headline import (
+from dnslbctl.render.changes import last_write, summarize_failover_times
+from dnslbctl.render.headline import (
     describe_evaluation,
     headline,
     is_health_unknown,
     names_may_not_resolve,
 )
-from dnslbctl.pages.members import quorum_summary
-from dnslbctl.pages.servers import servers_summary, stop_rows
-from dnslbctl.pages.steering import steering_rows
+from dnslbctl.render.members import quorum_summary
+from dnslbctl.render.servers import servers_summary, stop_rows
+from dnslbctl.render.steering import steering_rows
 from dnslbctl.state.folding import fold_names, history_cut_at
 from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text.display_terms import (

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dnslbctl.pages.availability import availability_page
-from dnslbctl.pages.endpoints import namer
-from dnslbctl.pages.events import event_line
+from dnslbctl.render.availability import availability_page
+from dnslbctl.render.endpoints import namer
+from dnslbctl.render.events import event_line
 from dnslbctl.text.output import Terminal
 
 A, B = "192.0.2.1", "192.0.2.2"

@@ -6,9 +6,9 @@ import re
 from dataclasses import replace
 
 from dnslb.model.dns.records import ServerLag
-from dnslbctl.pages.status import status_page
+from dnslbctl.render.status import status_page
 from dnslbctl.text.output import Terminal
-from tests.dnslbctl.pages.messages import status
+from tests.dnslbctl.render.messages import status
 from tests.doubles.operations import NOW_WALL, VERIFIED_ZONE, ep, make_lb_view, make_status
 
 

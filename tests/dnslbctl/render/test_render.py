@@ -17,19 +17,19 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import MORE, NO_PROVIDER, Status, ZoneView
-from dnslbctl.pages.changes import changes_page, describe_empty_period, last_write
-from dnslbctl.pages.endpoints import check_url, endpoints_page
-from dnslbctl.pages.events import event_line
-from dnslbctl.pages.headline import headline
-from dnslbctl.pages.members import members_page
-from dnslbctl.pages.overrides import overrides_page
-from dnslbctl.pages.status import check_page, format_published_count, status_page
-from dnslbctl.pages.why import balancer_lines, why_page
+from dnslbctl.render.changes import changes_page, describe_empty_period, last_write
+from dnslbctl.render.endpoints import check_url, endpoints_page
+from dnslbctl.render.events import event_line
+from dnslbctl.render.headline import headline
+from dnslbctl.render.members import members_page
+from dnslbctl.render.overrides import overrides_page
+from dnslbctl.render.status import check_page, format_published_count, status_page
+from dnslbctl.render.why import balancer_lines, why_page
 from dnslbctl.state.balancer_model import BalancerModel
 from dnslbctl.state.endpoint_filters import sort_endpoints
 from dnslbctl.text.display_terms import RenderContext, override_target
 from dnslbctl.text.output import Terminal, format_time_left, sanitize, text_of
-from tests.dnslbctl.pages.messages import status
+from tests.dnslbctl.render.messages import status
 from tests.dnslbctl.sample_data import DAEMON_SAMPLES, TROUBLED_STATUS
 from tests.doubles.operations import (
     INSTANCE_INFO,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.servers import server_id
-from dnslbctl.pages.availability import NO_DATA_TEXT, availability_cell, duration_cell
+from dnslbctl.render.availability import NO_DATA_TEXT, availability_cell, duration_cell
 from dnslbctl.text.local_time import to_local
 from dnslbctl.text.output import Terminal, clock, paragraph, record_value, table
 

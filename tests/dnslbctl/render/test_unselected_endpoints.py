@@ -6,8 +6,8 @@ import pytest
 
 from dnslb.control.why import why_message
 from dnslb.model.views.status import Status
-from dnslbctl.pages.endpoints import endpoints_page
-from dnslbctl.pages.why import why_page
+from dnslbctl.render.endpoints import endpoints_page
+from dnslbctl.render.why import why_page
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.decide.controller_sim import make_balancer, make_endpoint

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.text import first_sentence
-from dnslbctl.pages.events import events_page
+from dnslbctl.render.events import events_page
 from dnslbctl.state.routine_failures import RoutineFailure
 from dnslbctl.text.display_terms import SEVERITY_STYLES
 from dnslbctl.text.output import (

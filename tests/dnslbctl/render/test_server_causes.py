@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.api.servers import ServerUse, removed_server, summarize_server
-from dnslbctl.pages.servers import cause_cell
+from dnslbctl.render.servers import cause_cell
 
 ADDRESS = "192.0.2.1"
 UP = ServerUse("a", "up", "living", True, "2026-01-01T00:00:00Z", True, None, "", None, None)

@@ -1,7 +1,7 @@
 """The headline after an operator has rejected a held change."""
 
-from dnslbctl.pages.headline import headline
-from tests.dnslbctl.pages.messages import status
+from dnslbctl.render.headline import headline
+from tests.dnslbctl.render.messages import status
 from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 
 

@@ -1,8 +1,8 @@
 """A warning whose cause is only a notice."""
 
-from dnslbctl.pages.alerts import root_cause_alerts
-from dnslbctl.pages.headline import headline
-from tests.dnslbctl.pages.messages import status
+from dnslbctl.render.alerts import root_cause_alerts
+from dnslbctl.render.headline import headline
+from tests.dnslbctl.render.messages import status
 from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 
 

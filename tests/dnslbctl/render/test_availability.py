@@ -10,8 +10,8 @@ from dnslb.api.codec import to_time
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.history.server_availability import server_availability
 from dnslb.model.votes.availability import DrainPeriod, HealthHistory, Withdrawal
-from dnslbctl.pages.availability import availability_page, to_csv
-from dnslbctl.pages.server_availability import server_availability_page
+from dnslbctl.render.availability import availability_page, to_csv
+from dnslbctl.render.server_availability import server_availability_page
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.uptime_samples import health_records
 

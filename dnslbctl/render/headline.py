@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslb.api.alert_kinds import Kind
-from dnslbctl.pages.alerts import root_cause_alerts
-from dnslbctl.pages.steering import unverified_steering
+from dnslbctl.render.alerts import root_cause_alerts
+from dnslbctl.render.steering import unverified_steering
 from dnslbctl.state.quorum import is_unreachable, voters_of
 from dnslbctl.text.output import count
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from dnslb.control.watch import snapshot_chunks
 from dnslb.model.views.status import OpenIncident
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.pages.overview import overview
-from dnslbctl.pages.status import status_page
+from dnslbctl.render.overview import overview
+from dnslbctl.render.status import status_page
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal, text_of
 from tests.control.watch_streams import watch_state
