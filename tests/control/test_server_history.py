@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.incident_events import IncidentEventLogger
 from dnslb.api.codec import to_time
 from dnslb.control.history.availability import HealthRecord
 from dnslb.control.history.events import event_filter
 from dnslb.control.history.incidents import IncidentQueries, collect_incidents
 from dnslb.control.history.server_availability import add_server_names, server_availability
 from dnslb.errors import HistoryUnavailable
+from dnslb.incidents.incident_events import IncidentEventLogger
 from dnslb.model.views.status import LogEntry, OpenIncident
 from dnslbctl.render.availability import to_csv
 from dnslbctl.state.routine_failures import routine_failures

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import Mock
 
-from dnslb.alerts.incidents import Notification
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.notify.heartbeat import HeartbeatSender
 from dnslb.daemon.notify.notifier import _make_deliver_fn
 from dnslb.daemon.notify.receiver_queue import ReceiverQueue
 from dnslb.election.kubernetes.api_codec import ApiRequest, ObjectKind
 from dnslb.errors import ProviderError
+from dnslb.incidents.incident_log import Notification
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import ApiSession, make_connector

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.alerts.hold_down import SAMPLE_S
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.election.singleton import StateFileStore
+from dnslb.incidents.hold_down import SAMPLE_S
 from dnslb.net.clock import Clock
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port

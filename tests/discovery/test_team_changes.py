@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_titles import alert_title
 from dnslb.discovery.kubernetes.advice import SourceProblem, request_problem
 from dnslb.discovery.kubernetes.source_url import parse_url
 from dnslb.discovery.names.waiting_claims import CLAIMS_BYTES_MAX, claim_changes
 from dnslb.errors import KubernetesRefusal
+from dnslb.incidents.resolution import unresolved_reason
 from dnslb.model.balancers.discovered_names import CLAIMED, DECLARED
 from tests.discovery.platform_sim import IP_A, IP_B, WEB, PlatformSim, make_object
 from tests.doubles.name_tables import FRA_SOURCE, make_declaration, make_name_table

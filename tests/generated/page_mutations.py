@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest import mock
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.recovery import RecoveryTimer, RecoveryTimers
 from dnslb.api.alert_key import AlertKey
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.recovery import RecoveryTimer, RecoveryTimers
 from dnslb.model.current_time import Now
 from dnslb.net.backoff import Backoff
 from tests.generated import simulation
@@ -20,8 +20,8 @@ from tests.generated.oracle import Violation
 from tests.generated.scenario import Name, Scenario, Step
 
 _NOTIFY = "dnslb.daemon.notify"
-_LOG = "dnslb.alerts.incidents.IncidentLog"
-_RECOVERY = "dnslb.alerts.recovery"
+_LOG = "dnslb.incidents.incident_log.IncidentLog"
+_RECOVERY = "dnslb.incidents.recovery"
 _UPDATE = IncidentLog.update
 _UPDATE_GROUP = IncidentLog._update_group
 SCENARIO = Scenario(
@@ -253,7 +253,7 @@ BAD_DEPLOY_MUTATIONS = {
 TWO_PROVIDERS_MUTATIONS = {
     "another name's failure worsens": _ANY_FAILURE_WORSENS,
     "another provider's fault delays": Mutation(
-        "dnslb.alerts.resolution._unread_reason",
+        "dnslb.incidents.resolution._unread_reason",
         lambda status, *_: "unread" if any(z.is_stale for z in status.zones.values()) else "",
         "is still open",
     ),

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 import msgspec
 import trio
 
-from dnslb.alerts.incident_events import INCIDENT_EVENT, incident_fields
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_time
 from dnslb.control.history.events import query_log
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.serializers import event_message
 from dnslb.errors import HistoryUnavailable
+from dnslb.incidents.incident_events import INCIDENT_EVENT, incident_fields
 from dnslb.model.views.status import LogEntry, OpenIncident, Severity
 
 LEAD_TIME_S = 45.0

@@ -7,10 +7,10 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from dnslb.alerts.incident_events import INCIDENT_EVENT
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
+from dnslb.incidents.incident_events import INCIDENT_EVENT
 from dnslb.model.views.status import LogEntry
 
 CLOCK_SKEW_S_MAX = 1.0

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from dnslb.alerts.labels import label_of
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
+from dnslb.incidents.labels import label_of
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
 

@@ -12,9 +12,6 @@ from dataclasses import dataclass
 
 import trio
 
-from dnslb.alerts.labels import label_of, with_shown_subject
-from dnslb.alerts.problems import failed_addresses
-from dnslb.alerts.resolution import GetClusterReason, unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
@@ -31,6 +28,9 @@ from dnslb.daemon.alerting.log_throttle import (
     AlertLogThrottle,
     Backlog,
 )
+from dnslb.incidents.labels import label_of, with_shown_subject
+from dnslb.incidents.problems import failed_addresses
+from dnslb.incidents.resolution import GetClusterReason, unresolved_reason
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.views.status import MORE, NO_FACTS, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
-from dnslb.alerts.follower_view import alerts_to_report, alerts_to_show
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
 from dnslb.decide.status.alerts.zones import for_released_zone
+from dnslb.incidents.follower_view import alerts_to_report, alerts_to_show
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.caches import CacheKey
 from dnslb.model.names import qualify_if_known
 from dnslb.model.state.notified_incidents import Incident, OpenAlert

@@ -14,5 +14,5 @@ as they were cast, before any wait for the anchors.
     failure_recorder    stores the timers as `timer_rows`, so that a restart continues them
 
 `dnslb.decide.status.alerts.failover` words each finding as a critical `failover-blocked` alert, and
-`dnslb.alerts.tracker` decides which instance sends it.
+`dnslb.incidents.tracker` decides which instance sends it.
 """

@@ -69,7 +69,7 @@ class FiringTimes:
 
 @dataclass(frozen=True, slots=True)
 class OutageWait:
-    """The wait before the page for a name's first outage (`dnslb.alerts.outage_waits`)."""
+    """The wait before the page for a name's first outage (`dnslb.incidents.outage_waits`)."""
 
     ends_wall: float = 0.0
 

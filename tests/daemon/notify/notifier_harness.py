@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import trio
 
-from dnslb.alerts.incidents import Notification
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.control.metrics.alerts import incident_series
@@ -22,6 +21,7 @@ from dnslb.daemon.notify.receiver_queue import (
     DeliverFn,
 )
 from dnslb.errors import StoreError
+from dnslb.incidents.incident_log import Notification
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status

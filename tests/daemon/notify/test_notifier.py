@@ -8,15 +8,15 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S
-from dnslb.alerts.incident_events import affected_names
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.api.alert_key import AlertKey
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.notify.receiver_queue import (
     DELIVERY_ATTEMPTS_MAX,
     FAILURE_ALERT_KIND,
 )
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S
+from dnslb.incidents.incident_events import affected_names
+from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.model.views.status import AlertFacts
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dnslb.alerts.hold_down import SAMPLE_S
+from dnslb.incidents.hold_down import SAMPLE_S
 from dnslb.model.state.facts import Facts, OutageWait, RecordFacts
 from dnslb.net.clock import next_tick
 from tests.daemon.notify.notifier_harness import (

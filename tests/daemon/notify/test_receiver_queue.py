@@ -10,12 +10,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.daemon.notify import receiver_queue
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S
+from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
     FIRST_OUTAGE_S,

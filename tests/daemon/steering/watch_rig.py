@@ -9,7 +9,6 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerting.registry import ActiveAlerts
@@ -18,6 +17,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.steering.comparison import RecordComparer
 from dnslb.daemon.steering.fact_store import SteeredFactStore
 from dnslb.errors import ProviderTemporary, StoreError
+from dnslb.incidents.resolution import unresolved_reason
 from dnslb.model.state.facts import RecordFacts
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.model.steering import Pool, SteeredName

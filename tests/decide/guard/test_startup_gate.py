@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import LoopStalled
+from dnslb.incidents.root_causes import link_to_root_causes
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"

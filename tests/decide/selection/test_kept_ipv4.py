@@ -7,8 +7,8 @@ from itertools import permutations
 
 import pytest
 
-from dnslb.alerts.problems import problems_by_key
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.incidents.problems import problems_by_key
 from dnslb.model.operator_commands import CommandKind
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.dual_stack import (

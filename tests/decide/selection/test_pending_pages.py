@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.incidents.resolution import unresolved_reason
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.cli.zones.plan import is_settled
@@ -15,6 +14,7 @@ from dnslb.daemon.assembly.lifecycle import Lifecycle
 from dnslb.daemon.reload import summarize_status
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.writes.work_order import SMALL_CHANGE_NAMES_MAX
+from dnslb.incidents.resolution import unresolved_reason
 from dnslbctl.render.headline import headline
 from tests.control.metrics.samples import BUILD_INFO
 from tests.decide.controller_sim import ControllerSim

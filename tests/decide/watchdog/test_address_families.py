@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.resolution import unresolved_reason
 from dnslb.api.alert_key import AlertKey
 from dnslb.control.client_impact import client_impact
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.resolution import unresolved_reason
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.dual_stack import (

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged, WriteEnded
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import (

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.incident_events import IncidentEventLogger
+from dnslb.incidents.incident_events import IncidentEventLogger
 from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.model.views.drain_progress import DrainProgress
 from dnslb.model.views.status import LogEntry, OpenIncident

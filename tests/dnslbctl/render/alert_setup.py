@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.alerts.root_causes import link_to_root_causes
+from dnslb.incidents.root_causes import link_to_root_causes
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problems_by_key
 from dnslb.control.alert_facts import alert_message_with_facts
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
 from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.problems import problems_by_key
 from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
 from dnslbctl.render.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal

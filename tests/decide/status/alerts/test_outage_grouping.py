@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.labels import label_of, with_shown_subject
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
+from dnslb.incidents.labels import label_of, with_shown_subject
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.resolution import unresolved_reason
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.resolution import unresolved_reason
 from tests.decide.controller_sim import ControllerSim, make_balancer
 from tests.decide.status.alerts.outage_setup import API, WWW, fail_endpoints, healthy_sim
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 
-from dnslb.alerts.group import DOWN_NAME_KINDS, AlertGroup
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.group import DOWN_NAME_KINDS, AlertGroup
+from dnslb.incidents.problems import Problem
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import Severity
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S
-from dnslb.alerts.ownership import GUARANTEE_KINDS
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S
+from dnslb.incidents.ownership import GUARANTEE_KINDS
+from dnslb.incidents.problems import Problem
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 

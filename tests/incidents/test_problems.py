@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.problems import problems_by_key
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.problems import problems_by_key
 from dnslb.model.views.status import AlertFacts
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.operations import make_alert

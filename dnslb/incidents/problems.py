@@ -8,10 +8,10 @@ from collections.abc import Container, Iterator, Mapping, Set as AbstractSet
 from functools import cached_property
 from typing import NamedTuple
 
-from dnslb.alerts.labels import with_shown_subject
-from dnslb.alerts.root_causes import cause_chain, link_to_outages, link_to_root_causes
 from dnslb.api.alert_key import AlertKey, zone_at_server
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.incidents.labels import with_shown_subject
+from dnslb.incidents.root_causes import cause_chain, link_to_outages, link_to_root_causes
 from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import (
     MORE,

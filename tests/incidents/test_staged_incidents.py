@@ -6,20 +6,20 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problem_inputs, problems_by_key
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
-from dnslb.alerts.resolution import unresolved_reason
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_key import AlertKey
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.alerting.log_resolution import still_true_reason
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.problems import problem_inputs, problems_by_key
+from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.incidents.resolution import unresolved_reason
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.alerts.notifying_controller import NotifyingController
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.incidents.notifying_controller import NotifyingController
 
 WWW, API = "www.example.org", "api.example.org"
 A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from msgspec import UNSET
 
-from dnslb.alerts.labels import label_of
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.incidents.labels import label_of
+from dnslb.incidents.problems import Problem
 from dnslb.model.grouping import group_by
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert

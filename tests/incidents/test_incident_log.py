@@ -9,15 +9,15 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
-from dnslb.alerts.incidents import STORED_ALERTS_MAX, IncidentLog, Notification
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
-from dnslb.alerts.resolution import unresolved_reason
-from dnslb.alerts.root_causes import link_to_outages, link_to_root_causes
 from dnslb.api.alert_key import AlertKey
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.status.explanations import format_time
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
+from dnslb.incidents.incident_log import STORED_ALERTS_MAX, IncidentLog, Notification
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S
+from dnslb.incidents.resolution import unresolved_reason
+from dnslb.incidents.root_causes import link_to_outages, link_to_root_causes
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, UnsentAlert
 from dnslb.model.views.status import (

@@ -7,10 +7,6 @@ from dataclasses import replace
 import pytest
 
 from dnslb.advice import many_zones
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import STARTUP_GRACE_S
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.decide.events_and_actions import (
@@ -18,6 +14,10 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     ZonesPossiblyChanged,
 )
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.recovery import STARTUP_GRACE_S
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.dns.records import RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.views.status import StatusAlert

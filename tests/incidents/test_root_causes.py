@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.views.status import AlertFacts, ZoneView
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

@@ -1,9 +1,9 @@
 """Groups problems into incidents, for both the notifications and the metrics. No I/O.
 
 1. An alert joins the incident of its root cause. A page takes in the failures of further names
-   only briefly after it has rung (`dnslb.alerts.intake`).
+   only briefly after it has rung (`dnslb.incidents.intake`).
 2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
-3. It leaves when it is known to have been gone for long enough (`dnslb.alerts.recovery`). An
+3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
    incident without alerts of its own severity has resolved, and releases any warnings.
 4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
    Further failed servers of its names join it after the hold-down, and it is sent again when that
@@ -24,7 +24,11 @@ from typing import Literal
 
 from msgspec import UNSET
 
-from dnslb.alerts.display import (
+from dnslb.api.alert_key import AlertKey
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.codec import to_time
+from dnslb.api.text import plural
+from dnslb.incidents.display import (
     completed,
     shown_alerts,
     shown_subject,
@@ -32,17 +36,13 @@ from dnslb.alerts.display import (
     stored_unsent_alerts,
     to_unsent,
 )
-from dnslb.alerts.group import DOWN_NAME_KINDS, AlertGroup
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.alerts.intake import Intake
-from dnslb.alerts.labels import label_of
-from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
-from dnslb.alerts.receipts import SOLE_RECIPIENT, Receipts, Recipient
-from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
-from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import Kind
-from dnslb.api.codec import to_time
-from dnslb.api.text import plural
+from dnslb.incidents.group import DOWN_NAME_KINDS, AlertGroup
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
+from dnslb.incidents.intake import Intake
+from dnslb.incidents.labels import label_of
+from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest
+from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
+from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, ReturnedAlert
 from dnslb.model.views.status import NO_FACTS, SEVERITIES, Severity, StatusAlert
@@ -78,9 +78,9 @@ class Notification:
     server_by_address: Mapping[str, str] = field(default_factory=dict, compare=False)
     """The addresses of named servers that the message is about, with their names."""
     is_late_page: bool = False
-    """Whether it is a warning in place of a page; see `dnslb.alerts.late_pages`."""
+    """Whether it is a warning in place of a page; see `dnslb.incidents.late_pages`."""
     is_for_leader: bool = False
-    """Whether a follower sends it in the leader's place; see `dnslb.alerts.follower_pages`."""
+    """Whether a follower sends it in the leader's place; see `dnslb.incidents.follower_pages`."""
     is_skipped: bool = False
     """Whether it is recorded without having been sent, because its receiver does not want it."""
 

@@ -20,9 +20,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from dnslb.alerts.ownership import GUARANTEE_KINDS, LEASE_RISK_KINDS, Ownership
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
+from dnslb.incidents.ownership import GUARANTEE_KINDS, LEASE_RISK_KINDS, Ownership
+from dnslb.incidents.problems import Problem
 from dnslb.model.state.notified_incidents import Incident
 
 Problems = Mapping[AlertKey, Problem]

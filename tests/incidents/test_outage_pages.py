@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from msgspec import UNSET
 
-from dnslb.alerts.incidents import Notification
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.receipts import SOLE_RECIPIENT, Recipient
-from dnslb.alerts.tracker import IncidentTracker
+from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
+from dnslb.incidents.tracker import IncidentTracker
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.problems import Problem, digest
-from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.problems import Problem, digest
+from dnslb.incidents.tracker import IncidentTracker
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import StatusAlert

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import STARTUP_GRACE_S
-from dnslb.alerts.resolution import unresolved_reason
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failover_detector import FailoverDetector
 from dnslb.daemon.notify.failovers import FailoverBatch
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.recovery import STARTUP_GRACE_S
+from dnslb.incidents.resolution import unresolved_reason
+from dnslb.incidents.root_causes import link_to_root_causes
 from tests.decide.controller_sim import ControllerSim, settings
 
 

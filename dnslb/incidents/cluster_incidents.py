@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dnslb.alerts.hold_down import HoldDownTracker
-from dnslb.alerts.incidents import IncidentLog, Notification
+from dnslb.incidents.hold_down import HoldDownTracker
+from dnslb.incidents.incident_log import IncidentLog, Notification
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 

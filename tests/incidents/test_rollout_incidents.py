@@ -8,13 +8,13 @@ from functools import partial
 
 import pytest
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.recovery import STARTUP_GRACE_S
-from dnslb.alerts.resolution import unresolved_reason
-from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.problems import problems_by_key
+from dnslb.incidents.recovery import STARTUP_GRACE_S
+from dnslb.incidents.resolution import unresolved_reason
+from dnslb.incidents.root_causes import link_to_root_causes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import LACKS_CHECK, Report

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.recovery import RESOLVE_S
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.recovery import RESOLVE_S
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.alerts.notifying_controller import NotifyingController
 from tests.decide.controller_sim import make_balancer, make_endpoint
+from tests.incidents.notifying_controller import NotifyingController
 
 OLD, NEW, THIRD = "old.example.org", "new.example.org", "third.example.org"
 A, B, IP_C = (f"192.0.2.{n}" for n in range(1, 4))

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from dnslb.alerts.hold_down import HoldDownTracker
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.hold_down import HoldDownTracker
+from dnslb.incidents.problems import Problem
 from dnslb.model.current_time import Now
 from dnslb.model.state.facts import Facts, OutageWait
 

@@ -6,10 +6,10 @@ import math
 from collections.abc import Iterator, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 
-from dnslb.alerts.problems import Problem
-from dnslb.alerts.receipts import Receipts
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.incidents.problems import Problem
+from dnslb.incidents.receipts import Receipts
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import Severity
 
@@ -37,7 +37,7 @@ class AlertGroup:
     detected_mono: float = 0.0
     """If it was restored, when this instance will have had time to detect all its alerts again."""
     rang_mono: float = -math.inf
-    """When it last opened or worsened on this instance; see `dnslb.alerts.intake`."""
+    """When it last opened or worsened on this instance; see `dnslb.incidents.intake`."""
     has_ended_since_ringing: bool = False
     """Whether all its alerts were gone at some time after `rang_mono`."""
     spread_mono: float = -math.inf

@@ -46,23 +46,23 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Literal
 
-from dnslb.alerts.cluster_incidents import ClusterIncidents
-from dnslb.alerts.display import completed
-from dnslb.alerts.follower_pages import FollowerPages
-from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.alerts.incidents import IncidentLog, Notification
-from dnslb.alerts.old_failures import OldFailures
-from dnslb.alerts.outage_waits import EXTRA_WAIT_S, OutageWaits
-from dnslb.alerts.ownership import (
+from dnslb.api.alert_key import AlertKey
+from dnslb.incidents.cluster_incidents import ClusterIncidents
+from dnslb.incidents.display import completed
+from dnslb.incidents.follower_pages import FollowerPages
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
+from dnslb.incidents.incident_log import IncidentLog, Notification
+from dnslb.incidents.old_failures import OldFailures
+from dnslb.incidents.outage_waits import EXTRA_WAIT_S, OutageWaits
+from dnslb.incidents.ownership import (
     CUT_OFF_KINDS,
     REPLICA_SHARED_KINDS,
     Origin,
     Ownership,
 )
-from dnslb.alerts.receipts import SOLE_RECIPIENT, Recipient
-from dnslb.alerts.recovery import IsUnknown
-from dnslb.alerts.routing import KnownIncidents, ProblemRouter, Problems
-from dnslb.api.alert_key import AlertKey
+from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
+from dnslb.incidents.recovery import IsUnknown
+from dnslb.incidents.routing import KnownIncidents, ProblemRouter, Problems
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from dnslb.alerts.problems import digest
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.incidents.problems import digest
 from dnslb.model.state.notified_incidents import Incident
 
 Origin = Literal["local", "leaderless", "stand-in", "stranded"]
-"""Why an incident is in an instance's own log; see the states in `dnslb.alerts.tracker`."""
+"""Why an incident is in an instance's own log; see the states in `dnslb.incidents.tracker`."""
 
 GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN, Kind.FAMILY_DOWN)
 """The kinds whose critical alerts must reach an operator even without a leader to send them."""

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from dnslb.alerts.problems import lacks_quorum
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.text import endpoint_name
+from dnslb.incidents.problems import lacks_quorum
 from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.recurrence import STABLE_AFTER_S
 from dnslb.model.views.status import MORE, LoadBalancerView, Status

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.alerts.labels import label_of
+from dnslb.incidents.labels import label_of
 from dnslb.model.views.status import AlertFacts, StatusAlert
 
 WWW = "www.example.org"

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from math import inf
 
-from dnslb.alerts.hold_down import GAP_S_MAX
-from dnslb.alerts.problems import Problem
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
+from dnslb.incidents.hold_down import GAP_S_MAX
+from dnslb.incidents.problems import Problem
 
 RESOLVE_S = 60.0
 """How long an alert that has not returned must be gone."""
