@@ -19,7 +19,7 @@ from dnslb.agent.agent import (
     resolve_host,
 )
 from dnslb.agent.upstream import UpstreamClient
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report

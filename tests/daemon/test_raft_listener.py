@@ -17,7 +17,7 @@ from dnslb.cli.framework.certificate_roles_lifetimes import Role
 from dnslb.config.config import RaftConfig
 from dnslb.config.syntax.flag_types import Address
 from dnslb.control.metrics.families import Counters
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.net.clock import wall_s
 from dnslb.net.http.messages import ServerRequest

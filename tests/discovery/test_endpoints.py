@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.discovery.file_sd.target_file import TargetFile, parse_endpoints
 from dnslb.errors import InvalidValue

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.model.balancers.discovered_names import decode_declarations, stored_names
 from dnslb.model.state.decision_settings import Settings

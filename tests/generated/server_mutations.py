@@ -21,7 +21,7 @@ MUTATIONS = {
         "dnslb.decide.selection.candidates._addresses_without_alternative", lambda *_: (), "missing"
     ),
     "a server that fails 30% of its requests is called healthy": Mutation(
-        "dnslb.daemon.alerting.unstable_servers.SERVERS_MAX", 0, "nothing was sent"
+        "dnslb.daemon.alerters.unstable_servers.SERVERS_MAX", 0, "nothing was sent"
     ),
     "losing every IPv4 address pages nobody": Mutation(
         "dnslb.model.views.status.LoadBalancerView.has_ipv4_outage", False, "IPv4 clients"

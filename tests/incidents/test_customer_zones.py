@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.advice import many_zones
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.decide.events_and_actions import (
     PublicationChecked,
     SettingsChanged,

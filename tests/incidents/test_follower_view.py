@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.incidents.problems import problems_by_key
 from dnslb.model.views.status import AlertFacts, RelayedAlerts, Status, StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.alerting.registry import ActiveAlerts, ProviderAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts, ProviderAlerts
 from dnslb.daemon.publish.monitor_list_writer import CONFLICT_WINDOW_S
 from dnslb.decide.changes.rewrite_backoff import RESET_AFTER_S
 from dnslb.election.kubernetes.state_store import STATE_LOST_ALERT_DURATION_S

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.control.served_records import served_dns_message
-from dnslb.daemon.alerting.log_resolution import still_true_reason
+from dnslb.daemon.alert_log.resolution import still_true_reason
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.incidents.incident_log import IncidentLog

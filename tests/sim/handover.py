@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import trio
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext, WantedConfig
 from dnslb.daemon.handover.leader import HandoverManager
 from dnslb.daemon.publish.provider_bundle import ProviderBundle

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from dnslb.config.config import Config
-from dnslb.daemon.alerting.own_certificates import (
+from dnslb.daemon.alerters.own_certificates import (
     PresentedCertificate,
     make_kubeconfig_selector,
     presented_certificates,

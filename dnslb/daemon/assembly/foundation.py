@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dnslb.control.metrics.families import Counters
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.event_loop import ZoneDispatcher
 from dnslb.daemon.provider_set import ProviderSet

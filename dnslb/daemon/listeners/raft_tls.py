@@ -12,7 +12,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.config.config import RaftConfig
-from dnslb.daemon.alerting.own_certificates import alert_not_in_use
+from dnslb.daemon.alerters.own_certificates import alert_not_in_use
 from dnslb.model.views.status import Severity
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import split_address

@@ -8,7 +8,7 @@ from collections import deque
 import trio
 
 from dnslb.api.legacy_text import change_in_past_tense
-from dnslb.daemon.alerting.log import REPLACED_EVENTS
+from dnslb.daemon.alert_log.writer import REPLACED_EVENTS
 from dnslb.model.views.status import LogEntry
 
 ENTRIES_MAX = 1000

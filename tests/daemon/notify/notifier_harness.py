@@ -13,7 +13,7 @@ import trio
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.control.metrics.alerts import incident_series
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.notifier import AlertNotifier

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.heartbeat import (
     HEARTBEAT_INTERVAL_S,

@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.publish.monitor_list_writer import (
     CONFLICT_ALERT_KIND,
     CONFLICT_WINDOW_S,

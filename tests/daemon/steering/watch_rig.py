@@ -11,8 +11,8 @@ import trio
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.alerting.steering_watch import SteeringWatch
+from dnslb.daemon.alerters.registry import ActiveAlerts
+from dnslb.daemon.alerters.steering_watch import SteeringWatch
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.steering.comparison import RecordComparer
 from dnslb.daemon.steering.fact_store import SteeredFactStore

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.decide.events_and_actions import EndpointsDiscovered, LeaseChanged
 from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.events.recorder import EventNotice, EventRecorder

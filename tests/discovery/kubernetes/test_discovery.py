@@ -16,7 +16,7 @@ import trio.testing
 import yaml
 
 from dnslb.config.tables.endpoint_sources import read_sources
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery import endpoints as discovery_module
 from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.discovery.kubernetes import requests, watch

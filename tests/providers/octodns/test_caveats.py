@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.model.dns.rate_limit import RoutineCallBudget
 from dnslb.providers.octodns.adapters.selection import unreviewed_version
 from dnslb.providers.octodns.caveats import quota_caveats, version_caveat

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.errors import SourceError
 from dnslb.model.redaction import NO_SECRETS
 from dnslb.net.http.client import ClientResponse

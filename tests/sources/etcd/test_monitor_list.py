@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorListStore
 from tests.fake_clock import FakeClock

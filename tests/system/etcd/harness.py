@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.config.syntax.value_parsing import Secret
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.observe.logs import secret_file_of
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor

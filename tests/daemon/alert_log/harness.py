@@ -7,7 +7,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from dnslb.daemon.alerting.log import AlertLog
+from dnslb.daemon.alert_log.writer import AlertLog
 from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged

@@ -11,7 +11,7 @@ from collections.abc import Container, Mapping
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
+from dnslb.daemon.alert_log.fields import AlertSubjectResolver
 from dnslb.incidents.resolution import STILL_IN_DNS, may_serve_failure
 from dnslb.incidents.root_causes import cause_chain, link_to_root_causes
 from dnslb.model.views.status import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerter
+from dnslb.daemon.alerters.shallow_http_check_alerts import ResponseOriginAlerter
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.advice.service_checks import POSTGRES_POOLER_ADVICE
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerter
+from dnslb.daemon.alerters.shallow_service_check_alerts import ServiceCheckAlerter
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.alerting.endpoint_cert_alerts import CertificateExpiryAlerter
+from dnslb.daemon.alerters.endpoint_cert_alerts import CertificateExpiryAlerter
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UP, Report

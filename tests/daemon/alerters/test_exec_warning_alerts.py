@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.daemon.alerting.exec_warning_alerts import ExecWarningAlerter
+from dnslb.daemon.alerters.exec_warning_alerts import ExecWarningAlerter
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.alerting.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
+from dnslb.daemon.alerters.registry import ActiveAlerts
+from dnslb.daemon.alerters.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
 from dnslb.model.balancers.auto_checks import template_endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, timed_out

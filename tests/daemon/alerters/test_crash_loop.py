@@ -11,8 +11,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.config.load import load_config
-from dnslb.daemon.alerting.crash_loop import CrashLoopDetector
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.crash_loop import CrashLoopDetector
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.assembly.alerting import _local_file
 from dnslb.election.singleton import SlotFile
 from tests.daemon.sample_data import empty_status

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.publish.zone_worker import ZoneChangeForwarder
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged, ZonesPossiblyChanged

@@ -9,8 +9,8 @@ import pytest
 
 from dnslb.control.metrics.alerts import unstable_series
 from dnslb.control.why import why_message
-from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.alerting.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
+from dnslb.daemon.alerters.registry import ActiveAlerts
+from dnslb.daemon.alerters.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
 from dnslb.sources.prober.result import PASS_RESULT, timed_out
 from tests.decide.controller_sim import make_balancer, make_endpoint
 from tests.decide.interruptions import A, B, healthy_sim

@@ -9,7 +9,7 @@ import pytest
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.views.status import StatusAlert
-from tests.daemon.alerting.log_harness import AlertLogHarness
+from tests.daemon.alert_log.harness import AlertLogHarness
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.interruptions import WWW, A, B, healthy_sim
 from tests.decide.overrides.harness import with_sites

@@ -16,13 +16,13 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
-from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
-from dnslb.daemon.alerting.log_resolution import (
+from dnslb.daemon.alert_log.fields import AlertSubjectResolver
+from dnslb.daemon.alert_log.resolution import (
     OutageRenameDetector,
     find_successor,
     still_true_reason,
 )
-from dnslb.daemon.alerting.log_throttle import (
+from dnslb.daemon.alert_log.throttle import (
     LINES_PER_S,
     AlertChange,
     AlertLogThrottle,

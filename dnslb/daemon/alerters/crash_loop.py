@@ -29,7 +29,8 @@ _NEXT_STEP = (
     "the alert resolves after ten minutes without a restart"
 )
 
-log = logging.getLogger(__name__)
+# Logger names are public, so this one does not follow the path of the module.
+log = logging.getLogger("dnslb.daemon.alerting.crash_loop")
 
 
 class StartRecord(NamedTuple):

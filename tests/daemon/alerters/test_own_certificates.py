@@ -12,8 +12,8 @@ import pytest
 from dnslb.cli.check.certificates import certificate_warnings
 from dnslb.cli.check.main import run as run_check
 from dnslb.config.config import Config
-from dnslb.daemon.alerting.own_certificates import OwnCertificateAlerter
-from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.alerters.own_certificates import OwnCertificateAlerter
+from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.net.clock import Clock
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.net.certificates import CertificateAuthority

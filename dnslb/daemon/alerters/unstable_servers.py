@@ -19,7 +19,7 @@ from dnslb.api.server_names import (
     server_of,
 )
 from dnslb.api.text import join_limited
-from dnslb.daemon.alerting.overloaded_servers import ErrorCount, OverloadAlerter, count_errors
+from dnslb.daemon.alerters.overloaded_servers import ErrorCount, OverloadAlerter, count_errors
 from dnslb.decide.selection.overrides import find_override
 from dnslb.decide.status.explanations import format_time
 from dnslb.incidents.check_error_rates import ErrorRate, high_error_rates

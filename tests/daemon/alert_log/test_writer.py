@@ -10,14 +10,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alerting.log import AlertLog
-from dnslb.daemon.alerting.log_throttle import (
+from dnslb.daemon.alert_log.throttle import (
     BURST_LINES,
     INFO_DELAY_S,
     STABLE_PERIOD_S,
     AlertChange,
     AlertLogThrottle,
 )
+from dnslb.daemon.alert_log.writer import AlertLog
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.status.alert_list import AlertCollector
 from dnslb.decide.status.change_history import ChangeHistory
@@ -40,7 +40,7 @@ from dnslb.model.views.status import (
     StatusAlert,
     ZoneView,
 )
-from tests.daemon.alerting.log_harness import AlertLogHarness
+from tests.daemon.alert_log.harness import AlertLogHarness
 from tests.doubles.operations import ep, make_lb_view
 
 WWW, API = "www.example.org", "api.example.org"

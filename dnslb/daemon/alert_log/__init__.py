@@ -1,0 +1,1 @@
+"""Logs every alert of the status when it fires, changes and resolves."""

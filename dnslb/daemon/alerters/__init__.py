@@ -1,0 +1,1 @@
+"""Raises the alerts that arise outside the controller, and holds them in `registry`."""

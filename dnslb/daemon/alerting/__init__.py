@@ -1,1 +1,0 @@
-"""Collects the alerts that arise outside the controller, and logs all alerts."""
