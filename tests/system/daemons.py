@@ -258,7 +258,7 @@ def disable_rate_limit() -> None:
 
 def send_warnings_early() -> None:
     """Notify of a warning after a second instead of a minute."""
-    from dnslb.alerts import hold_down
+    from dnslb.incidents import hold_down
 
     hold_down._HOLD_DOWN_S_BY_SEVERITY["warning"] = hold_down.SAMPLE_S
 

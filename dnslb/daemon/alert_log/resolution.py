@@ -1,7 +1,8 @@
 """Words the log line of an alert that has stopped firing without a recovery.
 
-`dnslb.incidents.resolution` decides whether it has ended. This module finds the alert that took over
-(`find_successor`), and explains an end that fixed nothing, like a rejection (`still_true_reason`).
+`dnslb.incidents.resolution` decides whether it has ended. This module finds the alert that took
+over (`find_successor`), and explains an end that fixed nothing, like a rejection
+(`still_true_reason`).
 """
 
 from __future__ import annotations
