@@ -88,8 +88,8 @@ async def _test_receivers(
 async def _send_test_alert(config: Config, receiver: Receiver) -> str | None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415
-    from dnslb.incidents.incident_log import Notification  # noqa: PLC0415
     from dnslb.incidents.labels import label_of  # noqa: PLC0415 - as above
+    from dnslb.incidents.notification import Notification  # noqa: PLC0415
     from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dnslb.incidents.hold_down import HoldDownTracker
-from dnslb.incidents.incident_log import IncidentLog, Notification
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.notification import Notification
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 

@@ -15,8 +15,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.incidents.display import completed, stored_alert, stored_unsent_alerts
-from dnslb.incidents.incident_log import ENDED_NOTE, Notification
 from dnslb.incidents.late_pages import downgrade_if_late
+from dnslb.incidents.notification import ENDED_NOTE, Notification
 from dnslb.incidents.receipts import Recipient
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident

@@ -19,8 +19,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Literal
+from dataclasses import replace
 
 from msgspec import UNSET
 
@@ -40,6 +39,7 @@ from dnslb.incidents.group import DOWN_NAME_KINDS, AlertGroup
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.intake import Intake
 from dnslb.incidents.labels import label_of
+from dnslb.incidents.notification import ENDED_NOTE, Notification
 from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
@@ -52,50 +52,8 @@ STORED_ALERTS_MAX = 1000
 _STORED_EVIDENCE_MAX = 16
 _STORED_UNSENT_MAX = 100
 """More than a message lists, so that it still says that there are others."""
-ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
 _ESCALATION = ("warning", "critical")
 _FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
-
-
-@dataclass(frozen=True, slots=True)
-class Notification:
-    """A message that an incident is firing or has resolved, or that reports DNS changes."""
-
-    incident: Incident
-    state: Literal["firing", "resolved", "event"]
-    alerts: tuple[StatusAlert, ...] = ()
-    """The root causes of a firing incident, most severe first."""
-    impact: str = ""
-    """Whether clients are affected, as of sending."""
-    is_reminder: bool = False
-    notes: tuple[str, ...] = ()
-    """Further lines for the end of the text."""
-    harms: tuple[str, ...] = ()
-    """The texts of the consequences that affect clients."""
-    recipient: Recipient = SOLE_RECIPIENT
-    headline: str = ""
-    """The first line of an event's text."""
-    server_by_address: Mapping[str, str] = field(default_factory=dict, compare=False)
-    """The addresses of named servers that the message is about, with their names."""
-    is_late_page: bool = False
-    """Whether it is a warning in place of a page; see `dnslb.incidents.late_pages`."""
-    is_for_leader: bool = False
-    """Whether a follower sends it in the leader's place; see `dnslb.incidents.follower_pages`."""
-    is_skipped: bool = False
-    """Whether it is recorded without having been sent, because its receiver does not want it."""
-
-    @property
-    def id(self) -> str:
-        """The message's id, which stays the same on a retry, also by the next leader."""
-        one = self.incident
-        state = f"{self.state}, worsened" if one.has_worsened else self.state
-        severity = "critical" if self.is_late_page else one.severity
-        return f"{one.id}-{digest(state, severity, one.since_wall, one.sent_wall)}"
-
-    @property
-    def others_suffix(self) -> str:
-        other_count = self.incident.others
-        return f", with {plural(other_count, 'other alert')}" if other_count else ""
 
 
 class IncidentLog:

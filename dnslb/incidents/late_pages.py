@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.model.current_time import Now
 
 SHORT_INCIDENT_S = 300.0

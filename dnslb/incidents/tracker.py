@@ -51,7 +51,8 @@ from dnslb.incidents.cluster_incidents import ClusterIncidents
 from dnslb.incidents.display import completed
 from dnslb.incidents.follower_pages import FollowerPages
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.incidents.incident_log import IncidentLog, Notification
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.notification import Notification
 from dnslb.incidents.old_failures import OldFailures
 from dnslb.incidents.outage_waits import EXTRA_WAIT_S, OutageWaits
 from dnslb.incidents.ownership import (

@@ -15,7 +15,7 @@ from dnslb.daemon.notify.notifier import _make_deliver_fn
 from dnslb.daemon.notify.receiver_queue import ReceiverQueue
 from dnslb.election.kubernetes.api_codec import ApiRequest, ObjectKind
 from dnslb.errors import ProviderError
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import ApiSession, make_connector

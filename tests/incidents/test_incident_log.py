@@ -13,7 +13,8 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.status.explanations import format_time
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
-from dnslb.incidents.incident_log import STORED_ALERTS_MAX, IncidentLog, Notification
+from dnslb.incidents.incident_log import STORED_ALERTS_MAX, IncidentLog
+from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import problems_by_key
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.incidents.resolution import unresolved_reason

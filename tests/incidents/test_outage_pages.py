@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec import UNSET
 
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import problems_by_key
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.incidents.tracker import IncidentTracker

@@ -21,7 +21,7 @@ from dnslb.daemon.notify.receiver_queue import (
     DeliverFn,
 )
 from dnslb.errors import StoreError
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status

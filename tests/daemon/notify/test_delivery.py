@@ -22,7 +22,7 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Sender, WebhookClient, build_payload, signature_headers
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert

@@ -8,8 +8,8 @@ import pytest
 
 from dnslb.control.command_preview import build_preview
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.incidents.incident_log import Notification
 from dnslb.incidents.labels import named_addresses
+from dnslb.incidents.notification import Notification
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.notified_incidents import Incident
 from tests.decide.auto_check_servers import auto_checked_balancer, report_responses

@@ -8,7 +8,7 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import url_receiver
 from dnslb.daemon.notify.delivery import Sender
-from dnslb.incidents.incident_log import Notification
+from dnslb.incidents.notification import Notification
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.net.messaging.client import send_message
 from tests.doubles.pki import Authority
