@@ -10,6 +10,7 @@ from msgspec import UNSET
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.api.text import plural
 from dnslb.incidents.labels import label_of
 from dnslb.incidents.problems import Problem
 from dnslb.model.grouping import group_by
@@ -55,6 +56,11 @@ def stored_alert(incident: Incident) -> StatusAlert:
 def shown_subject(alert: StatusAlert) -> str:
     facts = alert.facts or NO_FACTS
     return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)
+
+
+def summary_of(alert: StatusAlert, others: int) -> str:
+    """Return the summary of an incident that is named after ``alert``, and has ``others`` too."""
+    return alert.sentence + (f" (and {plural(others, 'other alert')})" if others else "")
 
 
 def to_unsent(alert: StatusAlert) -> UnsentAlert:

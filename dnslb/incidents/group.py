@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence, Set as AbstractSet
+from collections.abc import Iterator, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.incidents.problems import Problem
+from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Receipts
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import Severity
 
 DOWN_NAME_KINDS = (Kind.ALL_DOWN, Kind.UNSTABLE)
 """The kinds that, if critical, report a name without a healthy address."""
+ESCALATION = ("warning", "critical")
+"""The severities before and after a warning becomes a page."""
 
 
 @dataclass(slots=True, eq=False)
@@ -61,6 +63,14 @@ class AlertGroup:
     def failing_names(self) -> set[str]:
         """The names whose failed servers it has paged for."""
         return {k.name for k in self.critical_keys if Kind.OUTAGE.entry in entry_of(k.kind).causes}
+
+    def firing(self, problems: Mapping[AlertKey, Problem]) -> list[Problem]:
+        """Return those of the current ``problems`` that are its own."""
+        return [problems[key] for key in self.members if key in problems]
+
+    def is_firing(self, problems: Mapping[AlertKey, Problem]) -> bool:
+        """Return whether one of its alerts fires with the incident's severity."""
+        return any(fires(problems, key, self.incident.severity) for key in self.members)
 
     def further_failures(
         self, names: AbstractSet[str], due: Sequence[Problem], firing: Sequence[Problem]

@@ -17,7 +17,6 @@ of the provider's error.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -25,34 +24,28 @@ from msgspec import UNSET
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.codec import to_time
-from dnslb.api.text import plural
 from dnslb.incidents.display import (
     completed,
     shown_alerts,
     shown_subject,
-    stored_alert,
-    stored_unsent_alerts,
-    to_unsent,
+    summary_of,
 )
-from dnslb.incidents.group import DOWN_NAME_KINDS, AlertGroup
+from dnslb.incidents.group import DOWN_NAME_KINDS, ESCALATION, AlertGroup
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.intake import Intake
 from dnslb.incidents.labels import label_of
-from dnslb.incidents.notification import ENDED_NOTE, Notification
-from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest
+from dnslb.incidents.message_builder import MessageBuilder, remember_undelivered
+from dnslb.incidents.notification import Notification
+from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest, fires
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, ReturnedAlert
-from dnslb.model.views.status import NO_FACTS, SEVERITIES, Severity, StatusAlert
+from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
 
 STORED_ALERTS_MAX = 1000
 """How many alerts of an incident are stored. The next leader regroups the others."""
 _STORED_EVIDENCE_MAX = 16
-_STORED_UNSENT_MAX = 100
-"""More than a message lists, so that it still says that there are others."""
-_ESCALATION = ("warning", "critical")
 _FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
 
 
@@ -118,7 +111,7 @@ class IncidentLog:
             self._update_group(group, now)
             has_new_message = group.incident.unsent > unsent_before.get(group, 0)
             self._announce_hold(group, now, has_new_message=has_new_message)
-            self._remember_undelivered(group, now)
+            remember_undelivered(group, self._problems, now)
 
     def _has_subsided(self, key: AlertKey, severity: Severity) -> bool:
         """Return whether a critical alert of an incident now fires only with a lower severity."""
@@ -141,7 +134,7 @@ class IncidentLog:
     def current_alerts(self, incident_id: str) -> tuple[StatusAlert, ...] | None:
         """Return the root causes of an incident's firing alerts, or None if it is unknown here."""
         group = self._groups.get(incident_id)
-        return None if group is None else shown_alerts(self._firing(group.members))
+        return None if group is None else shown_alerts(group.firing(self._problems))
 
     def adopt_incident(self, incident: Incident, now: Now) -> None:
         """Take over an incident that was notified from another log, in order to resolve it.
@@ -153,7 +146,9 @@ class IncidentLog:
         incident = replace(incident, unsent=0, unsent_alerts=())
         if (group := self._groups.get(incident.id)) is not None:
             firing = (
-                p for p in problems if p.severity == "critical" and self._fires(p.key, "critical")
+                p
+                for p in problems
+                if p.severity == "critical" and fires(self._problems, p.key, "critical")
             )
             problems = tuple(firing)
             problems += group.incident.problems if problems else ()
@@ -263,7 +258,7 @@ class IncidentLog:
                 group = self._group_with_evidence(key, problem, groups)
                 if group is None and key in blocked:
                     group = self._explain(blocked[key], problem)
-            if group is None or (group.incident.severity, problem.severity) == _ESCALATION:
+            if group is None or (group.incident.severity, problem.severity) == ESCALATION:
                 waiting[key] = group
             else:
                 self._add(key, group, now)
@@ -371,7 +366,7 @@ class IncidentLog:
             incident_id,
             alert.severity,
             old.since_wall if old else min(alert.since_wall for alert in alerts),
-            _summary(alert, others),
+            summary_of(alert, others),
             (),
             title=label_of(alert),
             kind=alert.kind,
@@ -436,7 +431,7 @@ class IncidentLog:
         problems = self._firing(keys)
         if not (names := group.failing_names | intake.confirmed_names(problems)):
             return []
-        further = group.further_failures(names, problems, self._firing(group.members))
+        further = group.further_failures(names, problems, group.firing(self._problems))
         evidence = set(group.evidence).union(*(problem.evidence for problem in further))
         explained = [problem for problem in problems if problem.is_explained_by(evidence)]
         is_worse = any(_is_name_down(p) and intake.may_worsen(p) for p in explained)
@@ -477,7 +472,7 @@ class IncidentLog:
         if alert.kind == group.incident.kind or not group.may_have_shared_id:
             group.update(
                 kind=alert.kind,
-                summary=_summary(alert, len(others)),
+                summary=summary_of(alert, len(others)),
                 title=label_of(alert),
                 subject=shown_subject(alert),
                 others=len(others),
@@ -485,7 +480,7 @@ class IncidentLog:
 
     def _update_group(self, group: AlertGroup, now: Now) -> None:
         """Bring an incident up to date with its alerts."""
-        firing = self._firing(group.members)
+        firing = group.firing(self._problems)
         self._update_client_impact(group, firing, now)
         group.unknown_names.update(p.root.subject for p in firing if p.may_be_outage)
         shown = {item for problem in firing for item in problem.evidence}
@@ -505,7 +500,7 @@ class IncidentLog:
             returns=tuple(
                 ReturnedAlert(*key, n) for key in stored if (n := self._timers[key].returns)
             ),
-            ended_wall=0.0 if self._is_firing(group) else ended_wall,
+            ended_wall=0.0 if group.is_firing(self._problems) else ended_wall,
         )
         group.has_ended_since_ringing |= bool(group.incident.ended_wall)
 
@@ -529,7 +524,7 @@ class IncidentLog:
         if group.incident.has_named_hold is True:
             return
         held_keys = (key for key in group.critical_keys if key.kind == Kind.HELD_WITHDRAWAL)
-        keys = [key for key in held_keys if self._fires(key, "critical")]
+        keys = [key for key in held_keys if fires(self._problems, key, "critical")]
         if not keys:
             return
         if has_new_message:
@@ -540,10 +535,6 @@ class IncidentLog:
             group.update(has_named_hold=False)
         else:
             group.update(has_named_hold=True, unsent=group.incident.unsent + 1)
-
-    def _is_firing(self, group: AlertGroup) -> bool:
-        """Return whether an alert of an incident fires with the incident's severity."""
-        return any(self._fires(key, group.incident.severity) for key in group.members)
 
     def _ended_wall(self, group: AlertGroup, now: Now) -> float:
         """Return when the last of an incident's alerts ended; 0 if one may still be true."""
@@ -558,33 +549,8 @@ class IncidentLog:
         group = self._group_by_key.get(key)
         return group is not None and group.incident.kind not in (key.kind, Kind.OUTAGE)
 
-    def _remember_undelivered(self, group: AlertGroup, now: Now) -> None:
-        """Keep the firing alerts of an unsent incident, which may end before it is delivered."""
-        if not group.incident.unsent:
-            return
-        for key, severity in group.members.items():
-            if self._fires(key, severity) and group.has_cause_of(self._problems[key]):
-                group.undelivered[key] = (self._problems[key], now.wall)
-        by_key = {unsent.key: unsent for unsent in group.inherited_unsent}
-        for alert in shown_alerts(problem for problem, _ in group.undelivered.values()):
-            by_key[alert.key] = to_unsent(alert)
-        # The rarest kinds come first, because a message lists only its first alerts.
-        counts = Counter(kind for kind, _ in by_key)
-        unsent = sorted(by_key.values(), key=lambda alert: counts[alert.kind])
-        group.update(unsent_alerts=tuple(unsent[:_STORED_UNSENT_MAX]))
-
     def _firing(self, keys: Iterable[AlertKey]) -> list[Problem]:
         return [self._problems[key] for key in keys if key in self._problems]
-
-    def _fires(self, key: AlertKey, severity: Severity) -> bool:
-        """Return whether a problem is firing with at least this severity."""
-        return key in self._problems and self._problems[key].severity in (severity, "critical")
-
-    def _fires_elsewhere(self, group: AlertGroup, key: AlertKey, severity: Severity) -> bool:
-        """Return whether a problem that has left an incident is in another one, no less severe."""
-        other = self._group_by_key.get(key, group)
-        is_elsewhere = other is not group and other.members[key] in (severity, "critical")
-        return is_elsewhere and self._fires(key, severity)
 
     # -------------------------------------------------------------------------------- notifications
 
@@ -593,72 +559,9 @@ class IncidentLog:
     ) -> Iterator[Notification]:
         """Yield a receiver's due notifications, until each is reported to `record_delivery`."""
         for incident in self.incidents_known_to(recipient.id):
-            group = self._groups[incident.id]
-            # A receiver may ignore the resolution of an incident that it does not know.
-            if incident.unsent and (incident.problems or incident.severity == "critical"):
-                notes = () if incident.problems else (ENDED_NOTE,)
-                alerts = self._alerts_to_send(group, incident)
-                firing = {k: self._problems[k] for k in group.members if k in self._problems}
-                harms = tuple(p.harm for key, p in firing.items() if p.harm and p.root != key)
-                current = _with_hold_summary(incident, alerts)
-                yield Notification(
-                    current, "firing", alerts, notes=notes, harms=harms, recipient=recipient
-                )
-            elif not incident.problems:
-                yield Notification(incident, "resolved", recipient=recipient)
-            elif remind_s and incident.severity == "critical":
-                age_s = now.wall - (incident.sent_wall or incident.since_wall)
-                if age_s >= remind_s and self._is_firing(group):
-                    alerts = shown_alerts(self._firing(group.members))
-                    # The alert that opened the incident may have ended.
-                    current = replace(incident, summary=_summary(alerts[0], len(alerts) - 1))
-                    yield Notification(
-                        current, "firing", alerts, is_reminder=True, recipient=recipient
-                    )
-
-    def _alerts_to_send(self, group: AlertGroup, incident: Incident) -> tuple[StatusAlert, ...]:
-        """Return an incident's firing alerts, and those that ended before they were delivered."""
-        firing = filter(group.has_cause_of, self._firing(group.members))
-        by_key = {alert.key: alert for alert in shown_alerts(firing)}
-        for alert in self._ended_alerts(group):
-            newer_alert = by_key.get(alert.key)
-            if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
-                by_key[alert.key] = alert
-        alerts = list(by_key.values())
-        # An earlier leader may have been the only one to see the alert in the title.
-        if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
-            alerts.append(stored_alert(incident))
-        unsent = (
-            alert
-            for alert in group.inherited_unsent
-            if not self._fires_elsewhere(group, alert.key, alert.severity)
-        )
-        origin = "before a restart or leader change"
-        alerts += stored_unsent_alerts(incident, unsent, tuple(alerts), origin)
-        if incident.kind == Kind.FAILOVER_BLOCKED and incident.sent_wall:
-            # The obstacle is the news, and a message lists only its first alerts.
-            alerts.sort(key=lambda alert: alert.kind == Kind.FAILOVER_BLOCKED)
-        return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
-
-    def _ended_alerts(self, group: AlertGroup) -> Iterator[StatusAlert]:
-        """Yield an incident's undelivered alerts that have ended, the latest first.
-
-        One that now has a cause outside the incident counts too, since that cause may never be
-        notified, unless it only continues another of the incident's alerts.
-        """
-        by_end_time: dict[float, list[Problem]] = {}
-        for key, (problem, seen_wall) in group.undelivered.items():
-            is_firing = group.incident.problems and self._fires(key, problem.severity)
-            is_listed = (
-                is_firing
-                and key in group.members
-                and (problem.continues or group.has_cause_of(self._problems[key]))
-            )
-            if not (is_listed or self._fires_elsewhere(group, key, problem.severity)):
-                by_end_time.setdefault(seen_wall, []).append(problem)
-        for seen_wall in sorted(by_end_time, reverse=True):
-            for alert in shown_alerts(by_end_time[seen_wall]):
-                yield alert._replace(sentence=f"{alert.sentence} (as of {to_time(int(seen_wall))})")
+            builder = MessageBuilder(self._groups[incident.id], self._problems, self._group_by_key)
+            if (message := builder.due_message(incident, now, remind_s, recipient)) is not None:
+                yield message
 
     def record_delivery(self, message: Notification, now: Now) -> None:
         """Record a delivery. The incident may have changed while it was in progress."""
@@ -668,7 +571,7 @@ class IncidentLog:
         sent = message.incident
         if message.state == "firing":
             is_first = not (sent.sent_wall or receipts.firing or group.incident.has_worsened)
-            if is_first and self._has_seen_alerts and not _is_harmful(self._firing(group.members)):
+            if is_first and self._has_seen_alerts and not _is_harmful(group.firing(self._problems)):
                 group.update(affects_clients=False)  # That message could not report an impact.
             unsent = group.incident.unsent
             receipts.record_firing(
@@ -693,17 +596,6 @@ class IncidentLog:
             group.forget_undelivered()
         if receiver_ids <= group.receipts.resolved_ids:
             self.forget_incident(group.incident.id)
-
-
-def _summary(alert: StatusAlert, others: int) -> str:
-    return alert.sentence + (f" (and {plural(others, 'other alert')})" if others else "")
-
-
-def _with_hold_summary(incident: Incident, alerts: Sequence[StatusAlert]) -> Incident:
-    """Update the summary of a repeated page whose outage has become only a held withdrawal."""
-    if incident.sent_wall and (alerts[0].facts or NO_FACTS).is_only_held:
-        return replace(incident, summary=_summary(alerts[0], len(alerts) - 1))
-    return incident
 
 
 def _is_name_down(problem: Problem) -> bool:

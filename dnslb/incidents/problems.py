@@ -131,6 +131,11 @@ def problems_by_key(status: Status) -> dict[AlertKey, Problem]:
     return _ProblemBuilder(status, alerts).build(urgent) if urgent else {}
 
 
+def fires(problems: Mapping[AlertKey, Problem], key: AlertKey, severity: Severity) -> bool:
+    """Return whether a problem is firing with at least this severity."""
+    return key in problems and problems[key].severity in (severity, "critical")
+
+
 def problem_inputs(status: Status) -> object:
     """Return a value that changes whenever `problems_by_key` must be called again."""
     return status.attention, status.unlisted_alerts, _minority_votes(status)
