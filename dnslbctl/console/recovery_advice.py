@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from dnslb.api import messages
+from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.legacy_text import step_without_command
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.state.viewmodel import ViewModel
@@ -74,22 +76,22 @@ class RecoveryAdvisor:
             case "compare-configuration" if not self.in_k8s:
                 return self._config_comparison_steps(alert["subject"])
             case "diagnose-name-server":
-                return self._name_server_diagnosis_steps(*alert["subject"].partition(" at ")[::2])
+                return self._name_server_diagnosis_steps(AlertKey(alert["kind"], alert["subject"]))
             case _ if command := alert["about"].get("command"):
-                purpose = alert["next"].removesuffix(command).rstrip(" :")
+                purpose = step_without_command(alert["next"], command)
                 return [RecoveryStep(sanitize(purpose) or "here", sanitize(command))]
             case _:
                 return ()
 
     def _diagnostic_steps(self, alert: messages.Attention) -> list[RecoveryStep]:
         """Return general diagnostic steps for an alert that has no specific remedy."""
-        subject = alert["subject"]
+        key = AlertKey(alert["kind"], alert["subject"])
         status = self.model.status
         endpoints = [
             (name, endpoint)
             for name, balancer in self.model.lbs.items()
             for endpoint in balancer.rows
-            if subject in (name, endpoint.site) or subject.partition(" ")[0] == endpoint.address
+            if key.subject in (name, endpoint.site) or key.name == endpoint.address
         ]
         instance = status["leader"]["id"] if status["leader"] else status["instance_id"]
         # A server usually has the same check in all its names, so one of them is enough.
@@ -205,15 +207,15 @@ class RecoveryAdvisor:
         zones = self.model.status["zones"]
         return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
 
-    def _name_server_diagnosis_steps(self, zone: str, server: str) -> list[RecoveryStep]:
+    def _name_server_diagnosis_steps(self, key: AlertKey) -> list[RecoveryStep]:
         """Return the steps to diagnose a name server that returns outdated records or does not
         respond.
         """
         zones = self.model.status["zones"]
-        lags = (lag for z in zones if z["name"] == zone for lag in z["lagging"])
-        lag = next((lag for lag in lags if lag["server"] == server), None)
-        host, port = _split_host_port(server)
-        missing_record = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
+        lags = (lag for z in zones if z["name"] == key.zone for lag in z["lagging"])
+        lag = next((lag for lag in lags if lag["server"] == key.server), None)
+        host, port = _split_host_port(key.server_address)
+        missing_record = lag["names"][0].split() if lag and lag["names"] else [key.zone, "SOA"]
         steps = self._dig_step(host, port, *missing_record)
         if lag is None or lag["silent"]:
             return [*_bind_start_steps(host, "start the name server (for BIND)"), *steps]
@@ -261,12 +263,8 @@ class RecoveryAdvisor:
         return next((m["address"] for m in self.model.members if m["id"] == name), None)
 
 
-def _split_host_port(server: str) -> tuple[str, str]:
-    """Extract the address and port from a name server's display name.
-
-    Examples are `ns1.example.org (192.0.2.53)`, `192.0.2.53:5353` and `[2001:db8::1]:5353`.
-    """
-    address = server.rpartition("(")[2].rstrip(")")
+def _split_host_port(address: str) -> tuple[str, str]:
+    """Split a name server's address, such as `192.0.2.53` or `[2001:db8::1]:5353`."""
     if address.startswith("[") or address.count(":") == 1:
         host, _, port = address.rpartition(":")
         return host.strip("[]"), port

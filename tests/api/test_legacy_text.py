@@ -154,3 +154,8 @@ def test_refusal_without_a_step_is_kept_whole() -> None:
 
 def test_address_placeholder_is_frozen() -> None:
     assert legacy_text.ADDRESS_PLACEHOLDER == "HOST:PORT"
+
+
+def test_next_step_is_split_from_the_command_that_ends_it() -> None:
+    command = "dnslbctl raft add-voter c 192.0.2.3:7000"
+    assert legacy_text.step_without_command(f"on the leader: {command}", command) == "on the leader"
