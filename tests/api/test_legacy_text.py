@@ -159,3 +159,17 @@ def test_address_placeholder_is_frozen() -> None:
 def test_next_step_is_split_from_the_command_that_ends_it() -> None:
     command = "dnslbctl raft add-voter c 192.0.2.3:7000"
     assert legacy_text.step_without_command(f"on the leader: {command}", command) == "on the leader"
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        ("example.org belongs to the owner id 'other'", True),
+        ("example.org.uk is not listed in exec-zones", False),
+        ("the server refused to transfer example.org", False),
+    ],
+)
+def test_journaled_error_is_recognized_as_starting_with_its_zone(
+    error: str, expected: bool
+) -> None:
+    assert legacy_text.error_starts_with_zone(error, "example.org") == expected
