@@ -10,7 +10,7 @@ from dnslb.api.server_names import (
     server_labels,
     server_list,
 )
-from dnslb.api.servers import SHOWN_STATES, server_id, shown_state
+from dnslb.api.servers import SHOWN_STATES, labelled_stop_advice, server_id, shown_state
 from dnslbctl.text.display_terms import STATE_STYLE, RenderContext
 from dnslbctl.text.output import (
     Cell,
@@ -134,10 +134,10 @@ def stop_lines(
     for state, sentence in sorted(addresses_by_advice, key=lambda key: key[0] == "safe"):
         addresses = addresses_by_advice[state, sentence]
         symbol, _ = _STOP_STYLES[state]
-        tone = _stop_tone(advice_by_address[addresses[0]])
+        advice = advice_by_address[addresses[0]]
+        tone = _stop_tone(advice)
         label = server_list(addresses, server_by_address, 2)
-        is_named = label in sentence.replace(";", "").split()
-        text = sentence if is_named else f"{label}: {sentence}"
+        text = labelled_stop_advice(label, advice)
         lines.append([(f"{terminal.symbol(symbol)} {sanitize(text)}", tone)])
     if len(lines) > _STOP_LINES_MAX:
         lines[_STOP_LINES_MAX:] = [[("dnslbctl servers lists the others", "dim")]]

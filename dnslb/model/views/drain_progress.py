@@ -22,6 +22,8 @@ class DrainProgress(NamedTuple):
     """What dnslb cannot verify, however long it waits; "" if nothing."""
     removed: tuple[RemovedRecord, ...] = ()
     """The address's records, if no name lists it any more."""
+    pending_subject: str = ""
+    """The address or CNAME target as ``pending`` spells it; "" if that does not name it."""
 
 
 def is_drained(view: EndpointView, operator: OperatorState) -> bool:

@@ -54,6 +54,14 @@ _OBSTACLES_SHOWN_MAX = 10
 _SLEEP_S_MIN = 0.001
 
 
+class Obstacle(NamedTuple):
+    """A name server that does not confirm a record's state."""
+
+    sentence: str
+    subject: str = ""
+    """The record's address as ``sentence`` spells it; "" if that does not name it."""
+
+
 @dataclass(frozen=True)
 class WaitSources:
     """The sources of a wait's facts."""
@@ -109,7 +117,7 @@ class PropagationWaiter:
         """The records that lead to the drained machine, although the drain does not select them."""
         self.reply = reply
         """The controller's reply, with all names that the wait has covered so far."""
-        self.obstacles: tuple[str, ...] = ()
+        self.obstacles: tuple[Obstacle, ...] = ()
         """A line for each name server that contradicted the status when it was last queried."""
         self._cname_findings: Findings = {}
         self._since_wall = since_wall
@@ -360,11 +368,12 @@ class PropagationWaiter:
         return ". ".join((text, *notes))
 
 
-def _describe_obstacles(record: Record, answers: ServedAnswers) -> Iterator[str]:
-    """Yield a line for each name server that does not confirm the record's state."""
-    yield from (f"{server}: {error}" for server, error in answers.errors_by_server.items())
+def _describe_obstacles(record: Record, answers: ServedAnswers) -> Iterator[Obstacle]:
+    """Yield an obstacle for each name server that does not confirm the record's state."""
+    for server, error in answers.errors_by_server.items():
+        yield Obstacle(f"{server}: {error}")
     label = record.address.removesuffix(".")
     for server, addresses in answers.addresses_by_server.items():
         if (record.address in addresses) != record.is_wanted:
             verb = "does not return" if record.is_wanted else "still returns"
-            yield f"{server}: {verb} {label} for {record.name}"
+            yield Obstacle(f"{server}: {verb} {label} for {record.name}", label)

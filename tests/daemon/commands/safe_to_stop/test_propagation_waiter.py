@@ -15,6 +15,7 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
+from dnslb.api.messages import StopAdvice
 from dnslb.control.stop_advice import fetch_stop_advice
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.coordinators.carried_caches import ENTRIES_MAX, with_caches
@@ -151,7 +152,10 @@ class WaitRig:
             nursery.cancel_scope.cancel()
 
     async def stop_advice(self, address: str = DRAINED_IP) -> str:
-        return (await fetch_stop_advice(self._operations, with_removed=True))[address]["sentence"]
+        return (await self.full_stop_advice(address))["sentence"]
+
+    async def full_stop_advice(self, address: str = DRAINED_IP) -> StopAdvice:
+        return (await fetch_stop_advice(self._operations, with_removed=True))[address]
 
     def renumber(self, *, is_published: bool = False) -> None:
         """Name the drained server web1, and remove another address that had a TTL of 300 s."""
@@ -449,6 +453,21 @@ async def test_safe_to_stop_is_revoked_if_a_name_server_stops_confirming_it(
         rig.servers.fixed_response_by_server[NS2] = response
         await trio.sleep(70)
         assert (await rig.stop_advice()).startswith("do not stop yet: ")
+
+
+@pytest.mark.parametrize(
+    ("response", "subject"), [(Records((DRAINED_IP,), 60), DRAINED_IP), (NO_RESPONSE, "")]
+)
+async def test_advice_has_the_address_as_its_subject_if_a_name_server_still_returns_it(
+    autojump_clock: MockClock, response: Answer, subject: str
+) -> None:
+    rig = WaitRig()
+    rig.servers.fixed_response_by_server[NS2] = response
+    async with rig.tracking_drains():
+        await trio.sleep(100)
+        advice = await rig.full_stop_advice()
+    assert advice["sentence"].startswith(f"do not stop yet: {NS2}: ")
+    assert advice["subject"] == subject
 
 
 async def test_old_response_of_the_name_servers_does_not_show_that_it_is_safe_to_stop(
