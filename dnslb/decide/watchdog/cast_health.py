@@ -66,20 +66,6 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
     return health
 
 
-class CastHealthCache:
-    """Keeps one name's classification, since most scans are caused by a change to another name."""
-
-    def __init__(self) -> None:
-        self._inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
-        self._health = CastHealth()
-
-    def classify(self, lb: LoadBalancer, votes: list[int], operator: OperatorState) -> CastHealth:
-        if (inputs := (lb, votes, operator)) != self._inputs:
-            self._health = classify_addresses(*inputs)
-            self._inputs = inputs
-        return self._health
-
-
 def last_majorities(
     lb: LoadBalancer,
     votes: list[int],
