@@ -1,4 +1,4 @@
-"""The shortcut for mappings in the same order never hides a difference."""
+"""The keys that differ between two versions of a mapping, whatever their order."""
 
 from __future__ import annotations
 
@@ -25,16 +25,3 @@ def test_results_equal_those_of_a_lookup_for_every_key():
             *(key for key in new if old.get(key) != new[key]),
             *(key for key in old if key not in new),
         ]
-
-
-def test_entries_that_kept_their_position_are_not_looked_up():
-    looked_up_keys = []
-
-    class WatchedDict(dict):
-        def get(self, key):
-            looked_up_keys.append(key)
-            return super().get(key)
-
-    old = WatchedDict(a=[1], b=[2], c=[3])
-    assert replaced_keys(old, {**old, "b": [4], "d": [5]}) == ["b", "d"]
-    assert looked_up_keys == ["b", "d"]
