@@ -18,6 +18,9 @@ _clear_functions: list[Callable[[], None]] = []
 def clearable_cache(size_max: int) -> Callable[[_Function], _Function]:
     """Cache a pure function like `lru_cache`, until `clear_caches` is called.
 
+    Use it only for a function that runs for each endpoint in recurring work, such as a report, a
+    commit, a zone read or a scrape.
+
     A limit that suits the largest installation would let a small one collect years of arguments.
     """
 

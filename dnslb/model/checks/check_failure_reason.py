@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
-from dnslb.model.caches import clearable_cache
 from dnslb.model.sanitize_text import sanitize_message
 
 ReasonKind = Literal[
@@ -105,7 +104,12 @@ class Reason(NamedTuple):
         return self.status in (429, 503)
 
     def __str__(self) -> str:
-        return _format_reason(self)
+        text = _REASON_TEXTS[self.kind].format(status=self.status, leads_to=self.leads_to)
+        if self.cause is not None:
+            text = join_cause(text, CAUSE_TEXTS[self.cause])
+        if self.redirected_to:
+            text = f"redirected to {self.redirected_to}: {text}"
+        return sanitize_message(text + self.detail)
 
 
 def join_cause(text: str, cause: str) -> str:
@@ -113,13 +117,3 @@ def join_cause(text: str, cause: str) -> str:
     needed.
     """
     return f"{text}{cause}" if text[-1:] in ("", " ") else f"{text}: {cause}"
-
-
-@clearable_cache(4096)
-def _format_reason(reason: Reason) -> str:
-    text = _REASON_TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
-    if reason.cause is not None:
-        text = join_cause(text, CAUSE_TEXTS[reason.cause])
-    if reason.redirected_to:
-        text = f"redirected to {reason.redirected_to}: {text}"
-    return sanitize_message(text + reason.detail)

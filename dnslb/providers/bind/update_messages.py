@@ -6,7 +6,6 @@ import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from dnslb.model.caches import clearable_cache
 from dnslb.net.dns.wire import (
     CLASS_ANY,
     CLASS_IN,
@@ -38,7 +37,6 @@ class Prerequisite:
     rdatas: tuple[bytes, ...] = ()
 
 
-@clearable_cache(4096)
 def address_rdata(address: str) -> bytes:
     return ipaddress.ip_address(address).packed
 
