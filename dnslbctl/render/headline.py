@@ -35,7 +35,8 @@ class Headline(NamedTuple):
 def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -> Headline:
     """Return the most serious state that applies.
 
-    HEALTHY means that clients get correct answers and that the next failover will work.
+    HEALTHY means that the name servers return the right records, and that the next failover will
+    work. Caches can lag.
     """
     base_headline = _blocking_headline(status) or _health_headline(status) or _dns_headline(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
