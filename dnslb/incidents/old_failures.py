@@ -1,7 +1,8 @@
 """Lets a new process page soon for the failures that its predecessors did not report. No I/O.
 
 Such an *old failure* needs no hold-down, or repeated restarts could hide it. But the first checks
-find the names of one outage seconds apart, so each waits briefly, and they open one incident.
+find the names of one outage seconds apart. While the health of any name is unknown, each therefore
+waits briefly, and they open one incident.
 
 A stored held withdrawal fires from the start, 10 s before the watchdog reports the other names that
 were last seen down. It waits for those too.
@@ -26,7 +27,7 @@ NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
 """After this long, a process that found no lasting leader has completed a hold-down itself."""
 GATHER_S = 5.0
 """How long an old failure waits for others."""
-OVERDUE_S = 90.0
+OVERDUE_S = 60.0
 """A failure of this age does not wait, because each of its processes may end within `GATHER_S`."""
 
 
@@ -36,13 +37,20 @@ class OldFailures:
     def __init__(self, started_mono: float) -> None:
         self._started_mono = started_mono
         self._updated_mono = started_mono
+        self._has_unknown_names = False
         self._due_mono_by_key: dict[AlertKey, float] = {}
 
     def find(
-        self, problems: Mapping[AlertKey, Problem], incidents: Iterable[Incident], now: Now
+        self,
+        problems: Mapping[AlertKey, Problem],
+        incidents: Iterable[Incident],
+        now: Now,
+        *,
+        has_unknown_names: bool,
     ) -> list[AlertKey]:
         """Return the problems that skip their hold-down. Call this with each update."""
         self._updated_mono = now.mono
+        self._has_unknown_names = has_unknown_names
         if now.mono - self._started_mono >= NEW_PROCESS_S:
             return []
         alerts = (alert for incident in incidents for alert in incident.problems)
@@ -63,4 +71,6 @@ class OldFailures:
 
     def remaining_s(self, key: AlertKey) -> float:
         """Return how much longer a problem waits for others, as of the last `find`."""
+        if not self._has_unknown_names:
+            return 0.0
         return max(self._due_mono_by_key.get(key, -math.inf) - self._updated_mono, 0.0)

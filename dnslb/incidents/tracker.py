@@ -173,6 +173,7 @@ class IncidentTracker:
         is_leader: bool,
         can_send: bool,
         has_lasting_leader: bool = True,
+        has_unknown_names: bool = False,
         is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
     ) -> None:
         """Update both logs, once a second. ``can_send`` is whether notifications are configured."""
@@ -188,7 +189,14 @@ class IncidentTracker:
         )
         if is_leader:
             self.cluster.lead(self._ownership.get_term, now)
-        self._skip_hold_down_of_old_failures(problems if is_leader else {}, now)
+        for key in self._old_failures.find(
+            problems if is_leader else {},
+            self.cluster.incidents,
+            now,
+            has_unknown_names=has_unknown_names,
+        ):
+            self.hold_down.complete(key, "critical", now.mono)
+            self.outage_waits.end(key, now)
         unverified_keys = self._unverified_stranded_keys()
         self.own.update(
             problems,
@@ -234,12 +242,6 @@ class IncidentTracker:
             return keys
         firing = (i for i in self._known.cluster_only if not i.ended_wall)
         return keys.intersection(alert.key for incident in firing for alert in incident.problems)
-
-    def _skip_hold_down_of_old_failures(self, problems: Problems, now: Now) -> None:
-        """Let a new process report early what its predecessors ended too soon to report."""
-        for key in self._old_failures.find(problems, self.cluster.incidents, now):
-            self.hold_down.complete(key, "critical", now.mono)
-            self.outage_waits.end(key, now)
 
     def _wait_s(self, key: AlertKey) -> float:
         """Return how much longer a problem must wait, even if its hold-down is over."""

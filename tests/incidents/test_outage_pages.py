@@ -100,7 +100,7 @@ def test_hold_pages_when_the_outages_wait_is_over(later_vote):
     assert "dnslbctl approve" in page.alerts[0].next
 
 
-@pytest.mark.parametrize(("keeps_state", "wait_s"), [(False, 10), (True, 30)])
+@pytest.mark.parametrize(("keeps_state", "wait_s"), [(False, 10), (True, 25)])
 def test_outage_that_predates_a_process_waits_only_if_the_wait_can_be_stored(keeps_state, wait_s):
     installation = Installation(first_vote="down")
     installation.keeps_state = keeps_state

@@ -23,7 +23,7 @@ ZONE_ERROR = AlertKey(Kind.ZONE_ERROR, "example.org")
 @pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.FAILOVER_BLOCKED])
 @pytest.mark.parametrize(
     ("uptime_s", "failure_age_s", "sent_after_s"),
-    [(1, 30, 5), (12, 30, 5), (29, 30, 5), (1, 88, 2), (1, 600, 0), (1, 5, None), (60, 30, None)],
+    [(1, 30, 5), (12, 30, 5), (29, 30, 5), (1, 58, 2), (1, 600, 0), (1, 5, None), (60, 30, None)],
 )
 def test_only_a_new_process_reports_an_old_failure_without_a_hold_down(
     kind, uptime_s, failure_age_s, sent_after_s
@@ -33,9 +33,16 @@ def test_only_a_new_process_reports_an_old_failure_without_a_hold_down(
     sent_times_s = []
     for second in range(8):
         now = START.advanced_by(uptime_s + second)
-        tracker.update(problems, now, is_leader=True, can_send=True)
+        tracker.update(problems, now, is_leader=True, can_send=True, has_unknown_names=True)
         sent_times_s += [second for _ in tracker.due(now, None)]
     assert min(sent_times_s, default=None) == sent_after_s
+
+
+def test_old_failure_does_not_wait_once_the_health_of_all_names_is_known():
+    tracker = IncidentTracker("example", lambda: 1, START)
+    now = START.advanced_by(1)
+    tracker.update(failure_of("www", START.wall - 30), now, is_leader=True, can_send=True)
+    assert [message.state for _, message in tracker.due(now, None)] == ["firing"]
 
 
 def failure_of(name, failed_wall, kind=Kind.ALL_DOWN):
@@ -51,7 +58,8 @@ def test_old_failures_that_a_new_process_finds_in_turn_are_one_incident(was_hold
         problems |= failure_of(name, START.wall - 30)
         if was_hold_down_stored:
             tracker.hold_down.complete(AlertKey(Kind.ALL_DOWN, name), "critical", START.mono)
-        tracker.update(problems, START.advanced_by(second), is_leader=True, can_send=True)
+        now = START.advanced_by(second)
+        tracker.update(problems, now, is_leader=True, can_send=True, has_unknown_names=True)
     [incident] = tracker.cluster.incidents
     assert [alert.subject for alert in incident.problems] == ["a", "b", "c"]
 
@@ -63,7 +71,8 @@ def test_withdrawal_that_was_held_before_a_start_waits_for_the_blocked_failovers
         assert tracker.cluster.incidents == ()
         if second == 12:
             problems |= failure_of("api", -math.inf, Kind.FAILOVER_BLOCKED)
-        tracker.update(problems, START.advanced_by(second), is_leader=True, can_send=True)
+        now = START.advanced_by(second)
+        tracker.update(problems, now, is_leader=True, can_send=True, has_unknown_names=True)
     [incident] = tracker.cluster.incidents
     assert len(incident.problems) == 2
 
