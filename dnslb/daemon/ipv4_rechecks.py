@@ -5,6 +5,9 @@ check interval, an old IPv4 result would make a failure of both families look li
 
 The agents repeat the IPv4 checks of a shared server's page that is down on all IPv6 addresses.
 That is not enough, because they know neither priorities nor drains.
+
+The daemon therefore has them check a priority's IPv4 addresses as soon as its last undrained IPv6
+address begins to fail. That request does not reach agents that report through etcd.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ receivers one copy, with the leader's ids, and later the resolution.
 
 A follower stores nothing, so the leader keeps retrying, and a follower that restarts sends its copy
 again. The page stays stored until the leader has delivered the resolution too, or has given up.
+
+A late page is held back and becomes a warning, as on the leader (`late_pages.py`). The follower's
+wait then begins when that warning is due. A follower whose copy fails only logs that. It may never
+send another message, and `notify-failed` would need one in order to end.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Combines a Raft follower's own alerts with those that the leader relays. No I/O."""
+"""Combines a Raft follower's own alerts with those that the leader relays. No I/O.
+
+The follower's incidents and alert metrics do not use this view. They keep its own severities and
+`unstable` warnings, and omit the leader's `notify-failed`, which only the leader sends.
+"""
 
 from __future__ import annotations
 

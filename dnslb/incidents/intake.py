@@ -8,6 +8,10 @@ has rung, and only until its outage ends. From then on, it takes in only what it
 An overload is the exception. It takes all names down in turn, but some need minutes to reach an
 alert of their own. A name that keeps going down is therefore judged by its first failure, and that
 is compared with the last time at which the page took in such a name.
+
+A name whose failover a rollout blocks joins the page of another name that is down with the same
+addresses, if all of its own have a down vote. The same applies to its IPv4 addresses and a page for
+`family-down`. Its alert fires a minute later than the other name's, so it gets that much longer.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ waits briefly, and they open one incident.
 
 A stored held withdrawal fires from the start, 10 s before the watchdog reports the other names that
 were last seen down. It waits for those too.
+
+An alert waits `GATHER_S` for the others, unless its failure is already `OVERDUE_S` old. A
+withdrawal that was held before the start waits 15 s.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The evidence is the built-in agent's counts of its checks, and the controller's counts of the votes.
 Every member judges by itself, so a new leader continues the warning.
+
+Only regular checks count, and not their retries. A reboot counts as one failure. If a check hangs
+and the server responds to the overlapping second one, the first does not count as failed.
 """
 
 from __future__ import annotations

@@ -6,6 +6,11 @@ voters have the same configuration. Failover continues meanwhile (`safety.md` 3.
 uncertain cause is attributed to the configuration, and is held.
 
 A ``[discover]`` table stands for all of its names, which are not part of the configuration.
+
+An outdated leader keeps the auto-detected checks and discovered endpoints that it does not use. If
+the other agents run a different check for an address, it treats that address as unknown. A website
+check with another interval counts as a different check, except between Raft members and across a
+reload.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ no endpoint is healthy:
   is down as soon as one of them fails or has no result.
 - A removed address stays beside republished ones (`safety.md` 4.9), even if their health becomes
   unknown, or it fails a check that it borrowed from them.
+
+While a discovery source has never had a result, the published addresses that it may be replacing
+are kept too (`votes.md` 3.11). That excludes an address which the configuration or another source
+listed alongside that source.
 """
 
 from __future__ import annotations

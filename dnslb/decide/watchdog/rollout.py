@@ -2,6 +2,9 @@
 
 While too few members have a check, it has no majority and cannot change DNS. The agents that do
 have it would still notice a failure, so the page can wait until they see one, or see nothing.
+
+Two kinds of published address are left out of this: one that has never passed its auto-detected
+check, unless dnslb manages its record, and an unchecked IPv6 address beside IPv4 addresses.
 """
 
 from __future__ import annotations

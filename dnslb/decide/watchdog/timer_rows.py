@@ -5,6 +5,9 @@ was observed from the time during which no instance ran.
 
 A new process treats an overdue renewal as downtime. A row that is not renewed expires after
 `FAILURE_EXPIRY_S`.
+
+At most `ROWS_MAX` timers of each kind are stored, because one is enough for a page. A new process
+starts the others again. It therefore pages later if it withdraws all the stored addresses first.
 """
 
 from __future__ import annotations

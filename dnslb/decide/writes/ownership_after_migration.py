@@ -1,4 +1,11 @@
-"""Determines which records are still ours after a change of provider, server, account or owner."""
+"""Determines which records are still ours after a change of provider, server, account or owner.
+
+With several providers, each provider's copy of a shared zone is a separate zone, such as
+``example.org@inside``. It has its own marker, records and held changes, but the guard counts a
+failure only once. A provider that is added later inherits the drains and force-downs. If a
+provider's first read finds this process's own marker, it leaves the zone to the provider that wrote
+that marker.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,15 @@ Only a release by the holder ends the wait at once. A release can name a success
 acquire the Lease immediately; to all other instances it looks as if the successor already holds it.
 
 All times are on this instance's boot clock, and are never compared with another machine's.
+
+A process owns a Lease only if it wrote that exact content, with ``<instance-id>_<nonce>`` as the
+holder. A replica replies only once to each request for a provider probe, so that its replies cannot
+keep an abandoned Lease from expiring.
+
+A candidate can mistake an edit of the Lease for a release in two cases. Either the edit also sets
+both timestamps, or the candidate missed the Lease's acquisition, and a holder that uses client-go
+has not renewed it yet. Two instances then hold a lease until the old holder next reads the Lease,
+and only the fence stops the old holder.
 """
 
 from __future__ import annotations

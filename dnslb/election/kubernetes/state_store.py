@@ -12,6 +12,10 @@ the confirmation fails, or the write conflicts, or the successor reads what was 
 
 If the ConfigMap is deleted, emptied or replaced by an earlier copy, the other instances keep the
 newest state that they have seen, and write it back when they take over.
+
+Another application's data is never overwritten, and nor is data that is unreadable at the takeover.
+A replica that has never seen any state starts empty, and warns if an ownership marker shows that
+there were earlier writes.
 """
 
 from __future__ import annotations

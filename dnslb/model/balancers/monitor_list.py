@@ -1,4 +1,9 @@
-"""The ordered list of all monitors, which the votes in an agent's report refer to."""
+"""The ordered list of all monitors, which the votes in an agent's report refer to.
+
+If a reload changes only the interval of a check, the check keeps its vote (`MonitorList.find_in`),
+and its next run is not postponed. The daemon also still accepts its former ID, which standalone
+agents use until they fetch the list again.
+"""
 
 from __future__ import annotations
 

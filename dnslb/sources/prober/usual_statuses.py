@@ -2,6 +2,9 @@
 
 Without this, a limiter's 429 or 403 after a restart could not be told from a website that has
 always returned it, and a failed server would return to DNS; see `scheduling.websites`.
+
+The codes are in ``STATE-DIR/usual-statuses.json``. They are stored by URL, so they also carry over
+from the detection to the detected check.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""Finds this member's health checks in the list of a peer, whose configuration may differ."""
+"""Finds this member's health checks in the list of a peer, whose configuration may differ.
+
+Members exchange only the IDs of their checks. The interval is part of an ID, so members of
+different releases must compute the same automatic interval. A check with another configured
+``interval`` counts as an edited check, on which the peer has no vote.
+
+Once a member has run its own checks, its report is a full round for the startup gate (`checks.md`
+3.2), even if it lacks some of ours. That is not enough for a new voter's first round (`votes.md`
+4.1).
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,9 @@ because they may never have failed.
 A slow application has to serve the samples of all agents before it returns to DNS, so they must be
 cheap. A marked page that passes right after another one needs no confirmation. If a server's pages
 and OPTIONS checks recover together, each of the two groups supplies half of one sample.
+
+OPTIONS checks form a group of their own, because a cache may serve the websites while the
+application is down.
 """
 
 from __future__ import annotations

@@ -23,6 +23,10 @@ The checks of a throttled process use at most half of the CPU that it gets, or 8
 waited for half of `report-max-age`. The suspects are requested rechecks, followed by failing
 monitors, the others on their address and port, recovering IPv6 monitors, and website checks that
 hold the turn which such a check needs.
+
+A name would return over IPv4 alone, and lose its AAAA record, if its recovering IPv6 monitors had
+to wait. A shared server's port check bypasses the throttle, and so do the first website checks that
+a round waits for.
 """
 
 from __future__ import annotations

@@ -15,6 +15,15 @@ rules that fits applies:
 | any other                                                         | unknown, which is a warning  |
 
 A status that is listed in ``expect`` is an ordinary pass.
+
+These details complete the table:
+
+- `PATIENCE_S` counts from the website's first rejection, or from that of its address if the address
+  has rejected everything since.
+- A 403 that has counted as a failure confirms no limiter when it ends. It starts no quiet period
+  while other websites on the address pass.
+- A failure that stands for a limiter's response has no status code, so that detection cannot learn
+  that status.
 """
 
 from __future__ import annotations
