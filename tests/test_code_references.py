@@ -103,6 +103,38 @@ def test_missing_file_class_and_method_are_found():
     assert broken_references(text) == CODE_SPAN_PATTERN.findall(text)[:-1]
 
 
+def rule_numbers(document: str) -> list[str]:
+    """Return the numbers in the table of rules of a document in ``docs/internals``."""
+    return re.findall(r"(?m)^\| (\d\.\d+) \|", (ROOT / "docs/internals" / document).read_text())
+
+
+def test_cited_rules_are_in_the_cited_document():
+    sources = "\n".join(path.read_text() for path in PYTHON_FILES)
+    numbers = r"(\d\.\d+(?:(?:,| to| and)\s+\d\.\d+)*)"
+    citations = re.findall(rf"`(\w+\.md)`\s+{numbers}", sources)
+    citations += [match[::-1] for match in re.findall(rf"{numbers} of\s+`(\w+\.md)`", sources)]
+    assert len(citations) > 100
+    assert [
+        (document, number)
+        for document, text in sorted(set(citations))
+        for number in re.findall(r"\d\.\d+", text)
+        if number not in rule_numbers(document)
+    ] == []
+
+
+def test_index_of_the_safety_rules_gives_the_document_of_each_rule():
+    index = (ROOT / "docs/internals/safety.md").read_text()
+    rows = re.findall(r"(?m)^\| \[.+\]\((\w+\.md)\) \|.+\| (\d\..+) \|$", index)
+    assert len(rows) == 5
+    for document, ranges in rows:
+        listed = [
+            f"{section}.{number}"
+            for section, first, last in re.findall(r"(\d)\.(\d+)(?: to \d\.(\d+))?", ranges)
+            for number in range(int(first), int(last or first) + 1)
+        ]
+        assert sorted(rule_numbers(document)) == sorted(listed)
+
+
 def test_modules_that_the_source_names_exist():
     missing_modules = {
         f"{path.relative_to(ROOT)}: {span}"

@@ -69,8 +69,8 @@ def is_existing_test(name: str) -> bool:
     return any(f"def {name}(" in text for text in TESTS.values())
 
 
-def test_every_scenario_named_in_the_safety_rules_exists() -> None:
-    text = (ROOT / "docs/internals/safety.md").read_text()
+def test_every_scenario_named_in_the_failure_modes_exists() -> None:
+    text = (ROOT / "docs/internals/testing.md").read_text()
     name_lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
     names = [
         scenario for name_list in name_lists for scenario in CODE_SPAN_PATTERN.findall(name_list)

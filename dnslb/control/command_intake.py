@@ -37,7 +37,7 @@ async def run_command(
         if stamp is None and not operations.status.value.dry_run:
             _require_leader(cluster)
         # A request may have waited unread for any time. Its stamp is right only if the client was
-        # still there when it was made (`safety.md` 5.9).
+        # still there when it was made (`drains.md` 5.9).
         if await request.has_left():
             raise CommandRefused(_DISCONNECT_REASON)
         command_id = client_command_id or (secrets.token_hex(8) if stamp else "")

@@ -1,6 +1,6 @@
 """Computes how much of each event loop stall must not count as downtime.
 
-Continuous stalls must not prevent a withdrawal (`safety.md` 3.2). A small part of each stall
+Continuous stalls must not prevent a withdrawal (`checks.md` 3.2). A small part of each stall
 therefore counts as elapsed time, and further stalls do not restart the round of checks that
 withdrawals wait for after a long one.
 """

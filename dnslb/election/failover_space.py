@@ -1,6 +1,6 @@
 """Keeps disk space allocated for the largest failover, so that a full disk cannot block it.
 
-A failover is stored before it is sent (`safety.md` 4.5), and the state grows with it. The space is
+A failover is stored before it is sent (`guard.md` 4.5), and the state grows with it. The space is
 allocated inside the store's own files, where no other process can take it.
 """
 

@@ -20,7 +20,7 @@ _RESIGNATION_BACKOFF = Backoff(initial_s=BACKOFF_S_MIN, max_s=PAUSE_S_MAX, jitte
 
 
 def did_clock_jump(previous_now: Now, now: Now) -> bool:
-    """Return whether the wall clock jumped enough to invalidate a lease (`safety.md` 1.1)."""
+    """Return whether the wall clock jumped enough to invalidate a lease (`leadership.md` 1.1)."""
     return abs(wall_jump_s(previous_now, now)) > WALL_JUMP_S_MAX
 
 

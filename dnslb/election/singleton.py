@@ -3,7 +3,7 @@ r"""The elector and state store for a single instance, which holds the lease fro
 The lock on the state directory keeps a second daemon from using the same state. Only the ownership
 marker, at providers that support one, keeps another installation out of the zones. Each run records
 its nonce in the directory, so that a marker from an earlier run can be distinguished from one
-written by a copy of the directory (`safety.md` 2.2).
+written by a copy of the directory (`leadership.md` 2.2).
 
 The state is one value in one file, with two slots that are overwritten alternately:
 

@@ -1,4 +1,4 @@
-"""The stamp that tells when an operator command was issued (`safety.md` 5.9).
+"""The stamp that tells when an operator command was issued (`drains.md` 5.9).
 
 Only the lease holder makes stamps, so the clocks of clients and followers are never compared. They
 contribute the command's age, which is a duration.

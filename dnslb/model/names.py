@@ -109,7 +109,7 @@ def lookup_by_zone(name: str, values_by_zone: Mapping[str, T]) -> T | None:
 
 
 def marker_name(zone: str) -> str:
-    """Return the name of the zone's ownership marker, a TXT record (`safety.md` 2)."""
+    """Return the name of the zone's ownership marker, a TXT record (`leadership.md` 2.1 to 2.4)."""
     return f"{MARKER_LABEL}.{zone}"
 
 

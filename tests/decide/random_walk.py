@@ -127,7 +127,7 @@ class RandomWalk(DeferredControllerSim):
             assert (lb.name, address) in charged_withdrawals, f"{address} leaves uncharged"
 
     def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
-        """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
+        """Return whether a healthy standby leaves for a recovered address (`guard.md` 4.4)."""
         priority_by_address = {
             endpoint.address: endpoint.priority
             for endpoint in lb.endpoints

@@ -1,4 +1,4 @@
-"""The fencing rules of `safety.md` 2.1 to 2.3 and 3.1: the marker is taken before any write."""
+"""The fencing rules of `leadership.md` 2.1 to 2.3 and 3.1: the marker is taken before any write."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def fenced_sim(**options: object) -> ControllerSim:
 
 
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
-    """Rule 2.1 of `safety.md`."""
+    """Rule 2.1 of `leadership.md`."""
     sim = fenced_sim()
     sim.markers_by_zone["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.vote_all({"192.0.2.1": "down"})
@@ -62,7 +62,7 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
 
 
 def test_marker_is_acquired_once_per_lease() -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = fenced_sim()
     assert sim.markers_by_zone == {"example.org": sim.token}
     sim.wait(900)
@@ -118,7 +118,7 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
 
 
 def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
-    """Rule 2.3 of `safety.md`."""
+    """Rule 2.3 of `leadership.md`."""
     sim = two_zone_sim()
     sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.vote_all({"192.0.2.1": "down"})
@@ -130,7 +130,7 @@ def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
 
 
 def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
-    """Rule 2.3 of `safety.md`."""
+    """Rule 2.3 of `leadership.md`."""
     sim = two_zone_sim()
     sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.feed(ZonesPossiblyChanged(("example.org",)))
@@ -146,7 +146,7 @@ def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
 def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     token: FencingToken | None,
 ) -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = two_zone_sim(Capabilities(marked=True, shared=True))
     sim.wait(900)
     assert (sim.alert_kinds(), sim.marker_claim_count) == ([], 2)
@@ -161,7 +161,7 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
 
 
 def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = two_zone_sim()
     sim.markers_by_zone["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.feed(ZonesPossiblyChanged(("example.org",)))
@@ -170,7 +170,7 @@ def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
 
 
 def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = two_zone_sim()
     old_kinds = sim.alert_kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
@@ -186,7 +186,7 @@ def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None
 
 
 def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = ControllerSim(
         settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
     )
@@ -198,7 +198,7 @@ def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> Non
 
 
 def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
-    """Rule 2.2 of `safety.md`."""
+    """Rule 2.2 of `leadership.md`."""
     sim = ControllerSim(
         settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
     )
@@ -210,7 +210,7 @@ def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
 
 
 def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
-    """Rule 2.3 of `safety.md`."""
+    """Rule 2.3 of `leadership.md`."""
     balancers = make_balancer(NAME, *THREE_IPS), make_balancer("www.example.net", "192.0.2.9")
     sim = ControllerSim(
         settings(*balancers, capabilities=FENCING_CAPABILITIES), ("example.org", "example.net")
@@ -232,7 +232,7 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
 
 
 def test_the_marker_is_taken_before_the_zone_is_read() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     sim = ControllerSim(
         settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
     )
@@ -247,7 +247,7 @@ def test_the_marker_is_taken_before_the_zone_is_read() -> None:
 
 
 def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     sim = fenced_sim()
     sim.holds_reads = True
     sim.command("sync")
@@ -263,7 +263,7 @@ def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
 
 
 def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     sim = start_sim(capabilities=Capabilities(marked=True, shared=True))
     sim.holds_reads = True
     del sim.markers_by_zone["example.org"]
@@ -317,7 +317,7 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
 
 
 def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     capabilities = Capabilities(marked=True, shared=True)
     sim = SlowFenceSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=capabilities))
     sim.start()

@@ -1,4 +1,4 @@
-"""What dnslb knows ends only with evidence or at a stated expiry (`safety.md`, first section)."""
+"""What dnslb knows ends only with evidence or at a stated expiry (`safety.md`, "Principles")."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of `safety.md` 2.4, 3 and 4. Each test's docstring gives the number of its rule."""
+"""The safety rules 2.4, 3.x and 4.x. Each test's docstring gives the number of its rule."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
 
 def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
-    """Rule 2.4 of `safety.md`."""
+    """Rule 2.4 of `leadership.md`."""
     capabilities = Capabilities(shared=True, write_s_max=10.0)
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
         with_lease=False
@@ -38,7 +38,7 @@ def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
 
 
 def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -54,7 +54,7 @@ def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
 
 
 def test_follower_neither_reads_nor_writes_zones() -> None:
-    """Rule 3.1 of `safety.md`."""
+    """Rule 3.1 of `leadership.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS)))
     sim.holds_reads = True
     sim.start(with_lease=False)
@@ -66,7 +66,7 @@ def test_follower_neither_reads_nor_writes_zones() -> None:
 
 
 def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS))).start()
     sim.vote("a1", "up")
     sim.vote("a2", "up", complete=False)
@@ -78,7 +78,7 @@ def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
 
 
 def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(5.0))
@@ -93,7 +93,7 @@ def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
 
 
 def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = start_sim()
     stall_end_mono = sim.now.mono
     sim.now = sim.now.advanced_by(0.2)  # other events came first
@@ -104,7 +104,7 @@ def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
 
 
 def test_a_short_stall_delays_no_withdrawal() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(1.9))
@@ -117,7 +117,7 @@ def test_a_short_stall_delays_no_withdrawal() -> None:
 def test_stalled_time_does_not_count_toward_down_after(
     stall_after_s: float, is_stall_reported_first: bool
 ) -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -134,7 +134,7 @@ def test_stalled_time_does_not_count_toward_down_after(
 
 
 def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -147,7 +147,7 @@ def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
 
 @pytest.mark.parametrize("adopt_existing", [False, True])
 def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: bool) -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), adopt_existing=adopt_existing))
     sim.publish(NAME, "198.51.100.1")
     sim.start()
@@ -157,7 +157,7 @@ def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: b
 
 
 def test_name_removed_from_the_config_keeps_its_records() -> None:
-    """Rule 3.4 of `safety.md`."""
+    """Rule 3.4 of `guard.md`."""
     sim = start_sim()
     sim.settings = settings(make_balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
@@ -170,7 +170,7 @@ def test_name_removed_from_the_config_keeps_its_records() -> None:
 
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
-    """Rule 3.10 of `safety.md`."""
+    """Rule 3.10 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, when_all_down="none"))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -185,7 +185,7 @@ def test_records_shadowed_by_another_zone_stay_owned() -> None:
 
 
 def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
-    """Rule 3.7 of `safety.md`."""
+    """Rule 3.7 of `leadership.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), dry_run=True)).start(
         with_lease=False
     )
@@ -197,7 +197,7 @@ def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
 
 
 def test_dry_run_writes_nothing_even_with_the_lease() -> None:
-    """Rule 3.7 of `safety.md`."""
+    """Rule 3.7 of `leadership.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), dry_run=True)).start(
         with_lease=True
     )
@@ -213,7 +213,7 @@ def make_report(**options: object) -> Report:
 
 
 def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
-    """Rule 4.2 of `safety.md`."""
+    """Rule 4.2 of `votes.md`."""
     assert report_expiry_mono(make_report(), None, 45) == 1045
     assert report_expiry_mono(make_report(age_s=20.0), None, 45) == 1025
     assert report_expiry_mono(make_report(sent_wall=4990.0), 0.0, 45) == 1035
@@ -226,7 +226,7 @@ def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
 
 
 def test_large_agent_clock_skew_raises_an_alert() -> None:
-    """Rule 4.2 of `safety.md`."""
+    """Rule 4.2 of `votes.md`."""
     sim = start_sim()
     sim.vote("a3", "down", sent_wall=sim.now.wall - 30)
     sim._votes_by_agent.pop("a3")
@@ -237,7 +237,7 @@ def test_large_agent_clock_skew_raises_an_alert() -> None:
 
 
 def test_older_report_does_not_replace_a_newer_one() -> None:
-    """Rule 4.2 of `safety.md`."""
+    """Rule 4.2 of `votes.md`."""
     sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.vote("a2", {"192.0.2.1": "down"}, age_s=20.0)
@@ -245,7 +245,7 @@ def test_older_report_does_not_replace_a_newer_one() -> None:
 
 
 def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
-    """Rule 4.3 of `safety.md`."""
+    """Rule 4.3 of `votes.md`."""
     sim = start_sim()
     assert sim.command("force-down", "192.0.2.1").ok
     assert sim.dns(NAME) == THREE_IPS[1:]
@@ -272,7 +272,7 @@ def test_force_takes_precedence_over_drain() -> None:
 
 
 def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
-    """Rule 4.3 of `safety.md`."""
+    """Rule 4.3 of `votes.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, min_published=2))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -283,7 +283,7 @@ def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
 
 
 def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -294,7 +294,7 @@ def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
 
 
 def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
-    """Rule 4.5 of `safety.md`."""
+    """Rule 4.5 of `guard.md`."""
     sim = start_sim()
     recorded_actions: list[Commit | ApplyPlan] = []
     original_step = sim.controller.step
@@ -318,7 +318,7 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
 
 
 def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
-    """Rule 1.8 of `safety.md`."""
+    """Rule 1.8 of `leadership.md`."""
     sim = start_sim()
     sim.holds_commits = True
     sim.vote_all({"192.0.2.1": "down"})
@@ -348,7 +348,7 @@ def test_unchanged_plan_keeps_its_creation_time(second_failed_ip: str, is_new_pl
 
 
 def test_an_approval_is_for_exactly_what_was_shown() -> None:
-    """Rule 4.6 of `safety.md`."""
+    """Rule 4.6 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -364,7 +364,7 @@ def test_an_approval_is_for_exactly_what_was_shown() -> None:
 
 
 def test_change_that_is_held_again_needs_a_new_approval() -> None:
-    """Rule 4.6 of `safety.md`."""
+    """Rule 4.6 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -378,7 +378,7 @@ def test_change_that_is_held_again_needs_a_new_approval() -> None:
 
 
 def test_approval_expires_after_ten_minutes() -> None:
-    """Rule 4.6 of `safety.md`."""
+    """Rule 4.6 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -391,7 +391,7 @@ def test_approval_expires_after_ten_minutes() -> None:
 
 
 def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
-    """Rule 4.7 of `safety.md`."""
+    """Rule 4.7 of `votes.md`."""
     sim = start_sim()
     recovery_delays_s = []
     for _ in range(3):
@@ -412,7 +412,7 @@ def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
 def test_exception_in_one_load_balancer_freezes_only_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Rule 4.8 of `safety.md`."""
+    """Rule 4.8 of `votes.md`."""
     lbs = (
         make_balancer(NAME, *THREE_IPS),
         make_balancer("api.example.org", "192.0.2.9", "192.0.2.10"),

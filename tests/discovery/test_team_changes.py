@@ -1,4 +1,4 @@
-"""A team's ordinary changes page only if clients are affected (`safety.md` 3.19)."""
+"""A team's ordinary changes page only if clients are affected (`votes.md` 3.19)."""
 
 from __future__ import annotations
 

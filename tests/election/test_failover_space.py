@@ -1,4 +1,4 @@
-"""The stores allocate the space for a failover in advance, or raise an alert (`safety.md` 3.12)."""
+"""The stores reserve the space for a failover, or raise an alert (`leadership.md` 3.12)."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> 
 
 
 def test_wall_clock_step_is_detected_but_a_suspend_is_not_a_step() -> None:
-    """Rule 1.1 of `safety.md`."""
+    """Rule 1.1 of `leadership.md`."""
     start_time = Now(mono=1.0, boot=1.0, wall=1.0)
     assert did_clock_jump(start_time, Now(mono=2.0, boot=2.0, wall=3.5))
     assert did_clock_jump(start_time, Now(mono=2.0, boot=2.0, wall=0.5))

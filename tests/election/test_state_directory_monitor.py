@@ -1,4 +1,4 @@
-"""A state file that is deleted under a running instance is rewritten (`safety.md` 3.12)."""
+"""A state file that is deleted under a running instance is rewritten (`leadership.md` 3.12)."""
 
 from __future__ import annotations
 

@@ -502,7 +502,7 @@ class AlertOracle:
     def _is_stranded(self, copy: ProviderCopy) -> bool:
         """Return whether a rival claims an undeclared name whose addresses in DNS are all down.
 
-        See `safety.md` 3.19.
+        See `votes.md` 3.19.
         """
         truth = self._truth
         name = copy.name

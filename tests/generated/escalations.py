@@ -1,6 +1,6 @@
 """Follows the warnings about degraded names, which must keep their id in an outage.
 
-That is the first half of rule 4 in `docs/internals/notifications.md`.
+That is the first half of rule 4 in `docs/internals/paging.md`.
 """
 
 from __future__ import annotations

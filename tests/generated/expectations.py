@@ -1,7 +1,7 @@
 """Derives from the `GroundTruth` which addresses each name must have, and must not have.
 
 After a change, dnslb needs time to notice it, so each address is *usable*, *unusable* or still
-uncertain. Each wait cites its row in the table of obstacles in `docs/internals/safety.md`.
+uncertain. Each wait cites its row in the table of obstacles in `docs/internals/guard.md`.
 """
 
 from __future__ import annotations

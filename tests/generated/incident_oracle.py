@@ -1,4 +1,4 @@
-"""Judges incident ids, grouping and repeated messages, by `docs/internals/notifications.md`.
+"""Judges incident ids, grouping and repeated messages, by `docs/internals/paging.md`.
 
 It runs only in calm scenarios, without a recurring disturbance or a failing receiver.
 

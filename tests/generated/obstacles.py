@@ -1,6 +1,6 @@
 """The obstacles that excuse a late change or justify a critical alert, and when each applies.
 
-Each one is a row of the table in `docs/internals/safety.md`, and excuses only the names that it
+Each one is a row of the table in `docs/internals/guard.md`, and excuses only the names that it
 affects. Do not add one to accept a bug: `test_generated.py` requires the row to exist.
 """
 

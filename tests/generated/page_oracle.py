@@ -1,4 +1,4 @@
-"""Judges in every scenario that pages arrive and resolve, by `docs/internals/notifications.md`.
+"""Judges in every scenario that pages arrive and resolve, by `docs/internals/paging.md`.
 
 `AlertOracle` requires the right critical alerts in the status, and this requires that they page.
 

@@ -14,7 +14,7 @@ PAGE_DEADLINE_S = 30
 FIRST_OUTAGE_WAIT_S = 20
 SHORT_INCIDENT_S = 300
 HELD_BACK_S_MAX = 300
-"""The limits in `docs/internals/notifications.md`."""
+"""The limits in `docs/internals/paging.md`."""
 OUTAGE = "outage"
 PROVIDER = "provider"
 BLOCKED = "failover-blocked"

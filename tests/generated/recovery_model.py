@@ -1,4 +1,4 @@
-"""When a page may and must resolve, by rule 3 in `docs/internals/notifications.md`.
+"""When a page may and must resolve, by rule 3 in `docs/internals/paging.md`.
 
 The earliest time follows from the simulated world alone: a name that is down stays in its page
 until a server may have recovered, plus a quiet time that doubles with each certain return. The

@@ -190,10 +190,10 @@ def test_merged_blind_spots_hide_a_failure_for_a_limited_time(cause, detected_at
     assert blind_spots.detected_at(1, 4) == detected_at
 
 
-def safety_table_first_column(heading: str) -> list[str]:
-    """Return the first column of the table in safety.md that has this heading."""
-    safety_doc = (TEST_DIR.parent.parent / "docs/internals/safety.md").read_text()
-    table = safety_doc.partition(f"| {heading} |")[2].partition("\n\n")[0]
+def table_first_column(document: str, heading: str) -> list[str]:
+    """Return the first column of the table that has this heading, in a document of the rules."""
+    text = (TEST_DIR.parent.parent / "docs/internals" / document).read_text()
+    table = text.partition(f"| {heading} |")[2].partition("\n\n")[0]
     return [line.split("|")[1].strip() for line in table.splitlines()[1:]]
 
 
@@ -203,14 +203,14 @@ def test_every_exemption_of_a_drain_cites_an_exception_to_its_guarantee():
     )
     citations, rows = (
         re.findall(r'"(.+?)"', " ".join(exception_texts)),
-        safety_table_first_column("exception"),
+        table_first_column("drains.md", "exception"),
     )
     assert citations
     assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 
 
 def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
-    rows = safety_table_first_column("obstacle")
+    rows = table_first_column("guard.md", "obstacle")
     modules = (*ORACLE_MODULES, "disturbances")
     oracle_source = "".join((TEST_DIR / f"{module}.py").read_text() for module in modules)
     citations = [

@@ -44,7 +44,7 @@ async def test_boot_and_wall_time_come_from_system_clocks() -> None:
 def test_boot_time_includes_system_suspend(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Rule 1.1 of `safety.md`."""
+    """Rule 1.1 of `leadership.md`."""
     monkeypatch.setattr(time, "clock_gettime", float)
     assert boot_s() == time.CLOCK_BOOTTIME
 

@@ -1,5 +1,5 @@
 """A leader that cannot reach a provider hands over, and the leadership does not bounce
-(`safety.md` 1.9)."""
+(`leadership.md` 1.9)."""
 
 import itertools
 import random
@@ -418,7 +418,7 @@ def test_former_leader_alerts_until_it_reaches_the_provider(seconds, alert_kinds
     ids=["bind", "rate-limited", "slow"],
 )
 def test_leader_without_the_active_configuration_hands_over_once(sim_options):
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     sim = simulate(
         HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **sim_options), 300
     )

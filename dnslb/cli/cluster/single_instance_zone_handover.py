@@ -1,6 +1,6 @@
 """Hands the zones and overrides of a single instance over to the cluster that replaces it.
 
-Otherwise its ownership markers would fence out the cluster like any unknown writer (`safety.md`
+Otherwise its ownership markers would fence out the cluster like any unknown writer (`leadership.md`
 5.3). If it has overrides, the markers do so until the leader has stored those; see
 `dnslb.daemon.coordinators.carried_overrides`.
 """

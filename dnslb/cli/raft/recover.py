@@ -2,7 +2,7 @@
 
 Nothing changes until the operator has confirmed by name that each other member is lost. The state
 directory stays locked throughout, so the recovery uses exactly the state that was shown, is atomic,
-and cannot run twice (`safety.md` 5.4).
+and cannot run twice (`leadership.md` 5.4).
 """
 
 from __future__ import annotations

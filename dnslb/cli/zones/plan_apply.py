@@ -2,7 +2,7 @@
 
 The ID is a digest of all DNS changes in the plan. If the leader's unfinished changes have the same
 digest, its held changes are approved. Each approval identifies a change by its content, so no other
-change can be released, whatever happens in between (`safety.md` 4.6).
+change can be released, whatever happens in between (`guard.md` 4.6).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Hands the leadership to a member that has the active configuration, if this leader lacks it.
 
 Such a leader holds its own configuration's changes, and does not check the names and addresses that
-only the active one has (`safety.md` 3.5). Only Raft clusters have an active configuration.
+only the active one has (`leadership.md` 3.5). Only Raft clusters have an active configuration.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ cheap enough to be probed all the time. While a probe fails, the leader probes i
 the other members to do the same. `HandoverPolicy` decides from the results.
 
 Leader and members use the same probe, a read. So a provider that refuses only writes never moves
-the leadership (`safety.md` 1.9). One that passes probes but leaves real calls unanswered counts as
-unreachable (`UnansweredCallTracker`).
+the leadership (`leadership.md` 1.9). One that passes probes but leaves real calls unanswered counts
+as unreachable (`UnansweredCallTracker`).
 """
 
 from __future__ import annotations

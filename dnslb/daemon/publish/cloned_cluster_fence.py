@@ -3,12 +3,13 @@
 A cluster bootstrapped by accident, from a member's emptied directory, has a newer epoch than the
 real one and could take every zone from it. So an ownership marker that is seen for the first time
 must be absent, have our own epoch, or have a different owner. Otherwise the operator must confirm
-the takeover (`safety.md` 5.3), as ``dnslb cluster join`` does for the single instance on its host.
+the takeover (`leadership.md` 5.3), as ``dnslb cluster join`` does for the single instance on its
+host.
 
 A copy of a single-member cluster's directory (a cloned machine, a restored backup) has the same
 epoch and is a quorum on its own. The two copies would take the zone from each other forever. So an
 instance stops writing a zone when another process has set its marker in a term that only this
-instance can have led (`safety.md` 5.2).
+instance can have led (`leadership.md` 5.2).
 
 With `--raft-new-epoch`, if the marker is not older than ours (its writer's clock was ahead of ours
 when this cluster was bootstrapped), the cluster first raises its epoch above the marker's.

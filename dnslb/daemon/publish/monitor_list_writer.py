@@ -1,7 +1,7 @@
 """Writes the monitor list to the store that agents read, and restores it if it is overwritten.
 
 Only the leader writes it, through the same write gate as DNS, with no wait between the gate's check
-and the first byte (`safety.md` 3.6). If another program keeps replacing the list, rewrites back
+and the first byte (`leadership.md` 3.6). If another program keeps replacing the list, rewrites back
 off, because every change makes all agents restart their checks. That back-off and the alerts
 outlast a reload and a lapse of the lease, but a new list never waits.
 """

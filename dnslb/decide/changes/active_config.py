@@ -2,8 +2,8 @@
 
 Members of a cluster can have different files during a rollout, or by accident. A new leader holds
 the changes that only its own configuration would cause, until an operator approves them or all
-voters have the same configuration. Failover continues meanwhile (`safety.md` 3.5). A change with an
-uncertain cause is attributed to the configuration, and is held.
+voters have the same configuration. Failover continues meanwhile (`leadership.md` 3.5). A change
+with an uncertain cause is attributed to the configuration, and is held.
 
 A ``[discover]`` table stands for all of its names, which are not part of the configuration.
 

@@ -1,4 +1,4 @@
-"""Tracks the active names of replicas that share a Lease (`safety.md` 3.5).
+"""Tracks the active names of replicas that share a Lease (`leadership.md` 3.5).
 
 Replicas do not know each other's files, so the holder stores its names. A stored name that its own
 file lacks was either removed on purpose, or added by a newer file. It counts as removed if:

@@ -1,4 +1,4 @@
-"""Keeps adoption from applying a change that an operator has rejected (`safety.md` 3.3).
+"""Keeps adoption from applying a change that an operator has rejected (`guard.md` 3.3).
 
 An unmanaged RRset that is not adopted has its change held again, with the same id. `adopt-existing`
 lifts that hold, whether or not the change was rejected.

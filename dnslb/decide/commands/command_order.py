@@ -1,4 +1,4 @@
-"""Keeps an operator command from undoing one that was issued after it (`safety.md` 5.9).
+"""Keeps an operator command from undoing one that was issued after it (`drains.md` 5.9).
 
 A command can reach the controller late: it waited for a health check, a stalled member or a new
 leader. The stored state therefore lists the recent commands with their stamps, including those

@@ -25,7 +25,7 @@ class StartupGate:
     """Blocks writes until a quorum of agents has reported a full round of checks.
 
     After startup it blocks all writes, and after a long event loop stall only withdrawals
-    (`safety.md` 3.2).
+    (`checks.md` 3.2).
     """
 
     def __init__(self) -> None:

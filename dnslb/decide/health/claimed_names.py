@@ -1,4 +1,4 @@
-"""Checks the records of a reserved name for which another namespace waits (`safety.md` 3.19).
+"""Checks the records of a reserved name for which another namespace waits (`votes.md` 3.19).
 
 Such a name is still in use, but cannot fail over. Its checks only decide whether to page.
 """

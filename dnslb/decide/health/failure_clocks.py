@@ -1,4 +1,4 @@
-"""Keeps one clock for each failed address of each name (`safety.md` 4.15).
+"""Keeps one clock for each failed address of each name (`guard.md` 4.15).
 
 `down-after`, the watchdog and the alerts all read these clocks. A clock belongs to the address, so
 it outlives checks, load balancer objects and leases:
@@ -14,7 +14,7 @@ it outlives checks, load balancer objects and leases:
 A failure that is only remembered, from the stored state or from before its name was removed, counts
 again with a majority against the address, or after `FIRST_CHECKS_S` without any majority.
 
-An address whose withdrawal is still stored (`safety.md` 4.9) has completed `down-after`. For any
+An address whose withdrawal is still stored (`votes.md` 4.9) has completed `down-after`. For any
 other address that is not in DNS, a new process starts `down-after` again.
 
 During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.

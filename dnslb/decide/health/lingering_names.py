@@ -1,4 +1,4 @@
-"""Keeps checking a published name for a while after it is undeclared (`safety.md` 3.19).
+"""Keeps checking a published name for a while after it is undeclared (`votes.md` 3.19).
 
 Its object may only have been deleted and created again. If the checks restarted each time, a
 name that returns only briefly would never get a majority against a failed address.

@@ -1,13 +1,13 @@
 """Keeps checking addresses that are no longer configured or discovered, but are still in DNS.
 
-Such an address waits for its replacement, but must leave DNS if it fails (`safety.md` 4.10).
+Such an address waits for its replacement, but must leave DNS if it fails (`votes.md` 4.10).
 
 After a restart, it borrows the checks of an endpoint of the best priority, if there is one. While
 no endpoint is healthy:
 
 - If DNS has only removed addresses that pass their checks, the name is degraded, with a warning. It
   is down as soon as one of them fails or has no result.
-- A removed address stays beside republished ones (`safety.md` 4.9), even if their health becomes
+- A removed address stays beside republished ones (`votes.md` 4.9), even if their health becomes
   unknown, or it fails a check that it borrowed from them.
 
 While a discovery source has never had a result, the published addresses that it may be replacing

@@ -1,6 +1,6 @@
 """The rules for a name's first results: adoption of its records, and the wait for a primary.
 
-See `safety.md` 3.3.
+See `guard.md` 3.3.
 """
 
 from __future__ import annotations

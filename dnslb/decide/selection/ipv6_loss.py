@@ -2,7 +2,7 @@
 
 The proof is that IPv4 has worked for `LAST_IPV6_WAIT_S` while IPv6 has not. Anything less may be an
 outage of both families, whose checks fail and recover a few seconds apart. `keep_ipv6` in
-`desired.py` keeps the record until then (`safety.md` 4.3).
+`desired.py` keeps the record until then (`votes.md` 4.3).
 
 Every member times this. A new process counts from the start of the guarantee's stored deadline, or
 begins again if there is none.

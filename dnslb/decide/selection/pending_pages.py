@@ -1,4 +1,4 @@
-"""The rules for a name whose infrequent page checks have no result yet (`safety.md` 3.2).
+"""The rules for a name whose infrequent page checks have no result yet (`checks.md` 6.8).
 
 Agents limit the rate of a server's first website checks, which can therefore take minutes. The
 health of an address is unknown meanwhile, with two differences: that raises no alert while the

@@ -15,7 +15,7 @@ class SiteOutageDetector:
 
     The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
     limit. If a second site has also lost more than `max-withdraw-total` of its addresses, the
-    agents may be wrong, and no site is exempt (`safety.md` 4.4). Endpoints without a site count as
+    agents may be wrong, and no site is exempt (`guard.md` 4.4). Endpoints without a site count as
     one more site, which is never exempt. A failed address keeps its site after its removal.
     That is not stored, so a new leader counts it for no site, rather than for a second one.
     """

@@ -1,7 +1,7 @@
 """Recognizes the records that dnslb left at a provider that no longer has their zone.
 
 They stay owned under a name that no configured provider has, so they are reported like those of a
-removed load balancer until the operator releases them (`safety.md` 3.4).
+removed load balancer until the operator releases them (`guard.md` 3.4).
 """
 
 from __future__ import annotations

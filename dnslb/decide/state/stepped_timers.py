@@ -1,4 +1,4 @@
-"""Keeps downtime and steps of the wall clock from ageing the stored timers (`safety.md` 4.15)."""
+"""Keeps downtime and steps of the wall clock from ageing the stored timers (`guard.md` 4.15)."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ class LeadershipHistory:
         self._tenure_since_mono: float | None = None
         self._gap_since_mono: float | None = None
         self._gaps: deque[tuple[float, float]] = deque(maxlen=_WAITS_KEPT_MAX)
-        # When leaders began to wait for a previous leader's write (`safety.md` 2.4).
+        # When leaders began to wait for a previous leader's write (`leadership.md` 2.4).
         self._takeovers_mono: deque[float] = deque(maxlen=_WAITS_KEPT_MAX)
         self._attended_until_mono = -math.inf
 

@@ -36,7 +36,7 @@ class RelocatedOwnershipResolver:
       owned. The location is then the same server, a copy of it, or one that another of our
       instances writes to.
     - At a provider without markers, the records that are unchanged stay owned.
-    - All other records become unmanaged (`safety.md` 3.8).
+    - All other records become unmanaged (`leadership.md` 3.8).
     - If neither a marker nor an unchanged record shows that the server is the same, the records
       at the old one are reported until the operator releases them.
 

@@ -1,4 +1,4 @@
-"""Gives up a released name once someone else has edited it (`safety.md` 3.4).
+"""Gives up a released name once someone else has edited it (`guard.md` 3.4).
 
 dnslb may see the edit only after the name has returned, perhaps in a new process. So the RRsets are
 marked in the stored state, from their release until the first read after the name's return.

@@ -1,4 +1,4 @@
-"""Reads the records of the names that several namespaces claim and none has (`safety.md` 3.19).
+"""Reads the records of the names that several namespaces claim and none has (`votes.md` 3.19).
 
 Admission waits for them, because such a name goes to the claimant whose addresses are in DNS.
 """

@@ -3,7 +3,7 @@
 A *unit* is the smallest change that can be written alone, normally one RRset's. Each pending unit
 is in a *lane*, given by whether it belongs to a failover and by its `_RiskLevel`. A write takes
 units from the first lane that has any due, so a failure never holds up a change that had no part in
-it (`safety.md` 3.17, 3.18). Two kinds of back-off apply:
+it (`guard.md` 3.17, 3.18). Two kinds of back-off apply:
 
 - A unit waits before it repeats an attempt that has failed.
 - A lane waits after each failed write, until any write succeeds. The calls to a failing provider

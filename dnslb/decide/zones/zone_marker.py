@@ -1,4 +1,4 @@
-"""What is known about one zone's ownership marker (`safety.md` 2.2)."""
+"""What is known about one zone's ownership marker (`leadership.md` 2.2)."""
 
 from __future__ import annotations
 

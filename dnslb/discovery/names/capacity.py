@@ -1,4 +1,4 @@
-"""Refuses a declaration before it exceeds a limit that all names share (`safety.md` 3.19). No I/O.
+"""Refuses a declaration before it exceeds a limit that all names share (`votes.md` 3.19). No I/O.
 
 Encoding everything for each declaration would be too slow, so sizes are estimated from above. The
 tests compare the estimates with the real encodings. The limit on endpoints also bounds the reports

@@ -1,4 +1,4 @@
-"""Decides which namespace has a declared name (`safety.md` 3.19). No I/O.
+"""Decides which namespace has a declared name (`votes.md` 3.19). No I/O.
 
 If several namespaces claim a free name, dnslb first reads its records. The name goes to the
 claimant with the most addresses in DNS or, in a tie, to the oldest. A table without stored names

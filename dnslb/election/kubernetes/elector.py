@@ -2,7 +2,7 @@
 
 `LeaseElection` decides which request to send to the API server; this module sends it. A lost right
 to write is revoked in the same turn of the event loop. The Lease is released only when no DNS write
-is in flight; if that is uncertain, it is left to expire (`safety.md` 1.7, 5.7).
+is in flight; if that is uncertain, it is left to expire (`leadership.md` 1.7, 1.10).
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ class KubernetesElector:
         self._wakeup = trio.Event()
 
     def _now(self) -> Now:
-        """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
+        """Return the time, dropping the lease if the wall clock jumped (`leadership.md` 1.1)."""
         now = self._clock.now()
         if self._last_clock_reading is not None and did_clock_jump(self._last_clock_reading, now):
             self._election.invalidate_tenure(now)

@@ -4,8 +4,8 @@
     held by another --no change for a whole lease duration--> acquire    ours --give up--> release
 
 The right to write lasts for the renew deadline, counted from when the last confirmed renewal was
-*sent* (`safety.md` 1.7). A candidate acquires the Lease only by compare-and-swap on a version that
-it has observed for longer than the holder could rely on it. It waits for the recorded lease
+*sent* (`leadership.md` 1.7). A candidate acquires the Lease only by compare-and-swap on a version
+that it has observed for longer than the holder could rely on it. It waits for the recorded lease
 duration or its own, whichever is longer; that exceeds the renew deadline even if a clock runs 10%
 slow. So deleting the Lease, clearing its holder or shortening its duration never lets anyone write
 sooner.

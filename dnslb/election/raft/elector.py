@@ -1,7 +1,7 @@
 """Publishes the Raft leader's lease to the daemon, and handles resignation and leadership transfer.
 
 Before another member is asked to take over, all DNS writes have finished and no new one can start
-in this term. A lease that was given up is never regained in the same term (`safety.md` 1.5).
+in this term. A lease that was given up is never regained in the same term (`leadership.md` 1.5).
 """
 
 from __future__ import annotations
@@ -190,8 +190,9 @@ class RaftElector:
     async def confirm_leadership(self, since_boot: float) -> str | None:
         """Confirm leadership before a DNS write; return None, or why the write must not be sent.
 
-        A quorum must have acknowledged a heartbeat that was sent after ``since_boot`` (`safety.md`
-        1.8). Replicating the decision usually provides that; otherwise an extra heartbeat is sent.
+        A quorum must have acknowledged a heartbeat that was sent after ``since_boot``
+        (`leadership.md` 1.8). Replicating the decision usually provides that; otherwise an extra
+        heartbeat is sent.
         """
         member = self._member
         if member.confirmed_heartbeat_sent_boot > since_boot:

@@ -24,7 +24,7 @@ def next_epoch(now_wall: float, *known_epochs: int) -> int:
 
 
 class FencingToken(NamedTuple):
-    """The token that identifies a writer in an ownership marker; see `safety.md`.
+    """The token that identifies a writer in an ownership marker; see `leadership.md`.
 
     Only (epoch, term) determines which of two tokens is newer.
     """
@@ -84,11 +84,11 @@ class Lease:
     good_until_boot: float = math.inf
     """When the lease expires, in seconds on CLOCK_BOOTTIME; infinite for a single instance."""
     clean_start: bool = False
-    """Whether the previous holder stopped cleanly, and so has no write in flight (`safety.md` 2.4).
+    """Whether the previous holder stopped cleanly, with no write in flight (`leadership.md` 2.4).
     """
     runs: frozenset[str] | None = None
     """For a single instance, the marker nonces of the current and recent runs that used its state
-    directory (`safety.md` 2.2).
+    directory (`leadership.md` 2.2).
     """
 
     @property

@@ -1,7 +1,7 @@
 """Remembers when this instance applied each command, to order commands across leases.
 
 The times in stamps of different leases are not comparable. But a command that any instance had
-applied when another one was issued is the earlier of the two (`safety.md` 5.9).
+applied when another one was issued is the earlier of the two (`drains.md` 5.9).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The tables of stored facts that releases up to 0.5.0 do not know (`safety.md` 5.5).
+"""The tables of stored facts that releases up to 0.5.0 do not know (`leadership.md` 5.5).
 
 A table is either current or empty, never outdated or partial: every store drops a table as soon as
 a release that does not know it has written. Its reader must therefore treat a missing row as

@@ -1,4 +1,4 @@
-"""Estimates by how much the largest failover enlarges the stored state (`safety.md` 3.12)."""
+"""Estimates by how much the largest failover enlarges the stored state (`leadership.md` 3.12)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stored record of a single instance that a cluster has replaced (`safety.md` 5.3)."""
+"""The stored record of a single instance that a cluster has replaced (`leadership.md` 5.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stored form of the watchdog's timers, which outlive a process (`safety.md` 4.15)."""
+"""The stored form of the watchdog's timers, which outlive a process (`guard.md` 4.15)."""
 
 from __future__ import annotations
 

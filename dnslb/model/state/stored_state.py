@@ -1,7 +1,7 @@
 """The persistent state that survives restarts and leader changes.
 
 It holds ages instead of monotonic instants, which are meaningless in another process. The loader
-adds the time that has passed since the state was composed (`safety.md` 5.6).
+adds the time that has passed since the state was composed (`leadership.md` 5.6).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class OwnedRRset:
     empty_sources: tuple[str, ...] | UnsetType = UNSET
     """The discovery sources that had no result while something else listed all of these addresses.
 
-    They do not keep a removed address in DNS (`safety.md` 3.11). Omitted if there are none.
+    They do not keep a removed address in DNS (`votes.md` 3.11). Omitted if there are none.
     Releases before 0.4.0 ignore it.
     """
     withdrawn: tuple[tuple[str, float], ...] | UnsetType = UNSET
@@ -85,7 +85,7 @@ class OwnedRRset:
     """
     passed_paths: tuple[tuple[str, str], ...] | UnsetType = UNSET
     """For each address of a discovered name, a digest of the team's path with which it was last
-    healthy, or "" if it has not been healthy since that path changed (`safety.md` 4.4).
+    healthy, or "" if it has not been healthy since that path changed (`guard.md` 4.4).
 
     Addresses that passed with the table's path are omitted. Releases up to 0.4.0 ignore it.
     """
@@ -93,7 +93,7 @@ class OwnedRRset:
     """Set from the name's release until DNS is first read after its return; otherwise omitted.
 
     An external edit in that time ends the ownership. "listed" means that the RRset counts as ours
-    only because the marker lists the name (`safety.md` 3.9). Releases up to 0.5.0 ignore it.
+    only because the marker lists the name (`leadership.md` 3.9). Releases up to 0.5.0 ignore it.
     """
 
     @property

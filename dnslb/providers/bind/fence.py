@@ -1,7 +1,7 @@
 """Manages the ownership markers of zones on a server that accepts dynamic updates.
 
 A marker is written by compare-and-set: a single update replaces it only if it is still exactly what
-was read. After a conflict it is read and evaluated again (`safety.md` 2.2).
+was read. After a conflict it is read and evaluated again (`leadership.md` 2.2).
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A new provider implements `DnsService` and `ServiceSession`; this module does the rest. Such APIs
 cannot check the ownership marker atomically with a write, so the zone is read immediately before
 and after each write. A concurrent write is therefore detected but not prevented, and the ``fenced``
-capability is False (`safety.md` 2.4).
+capability is False (`leadership.md` 2.4).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The marker is a TXT record at ``_dnslb.<zone>`` that holds the writer's fencing token, for example
 ``dnslb owner=example-eu epoch=1767225600 term=7 nonce=9f1c2a``. A record that cannot be parsed is
-an error; it is never treated as a missing marker (`safety.md` 2).
+an error; it is never treated as a missing marker (`leadership.md` 2.1 to 2.4).
 
 A claim uses compare-and-set where the provider has it. Otherwise it reads the marker, writes it,
 and reads it again. Without conditional writes, the routine reads of a zone also check its marker.

@@ -1,4 +1,4 @@
-"""A command that arrives with a new lease is stamped with its real age (`safety.md` 5.9)."""
+"""A command that arrives with a new lease is stamped with its real age (`drains.md` 5.9)."""
 
 from __future__ import annotations
 

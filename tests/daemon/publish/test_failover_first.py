@@ -1,4 +1,4 @@
-"""A failover goes ahead of its zone's unsent calls, and of other zones (`safety.md` 3.17)."""
+"""A failover goes ahead of its zone's unsent calls, and of other zones (`guard.md` 3.17)."""
 
 from __future__ import annotations
 

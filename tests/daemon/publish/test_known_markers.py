@@ -1,4 +1,4 @@
-"""An unknown ownership marker is taken over only on the operator's command (`safety.md` 5.3)."""
+"""An unknown marker is taken over only on the operator's command (`leadership.md` 5.3)."""
 
 from __future__ import annotations
 

@@ -647,7 +647,7 @@ def make_rejecting_review(*names: str) -> Callable[[Plan], Awaitable[Rollback | 
 async def test_change_rejected_by_name_servers_is_rolled_back(
     autojump_clock: MockClock,
 ) -> None:
-    """Rule 2.6 of `safety.md`."""
+    """Rule 2.6 of `leadership.md`."""
     good_plan, bad_plan = plan(make_change("a.example.org")), plan(make_change("b.example.org"))
     async with running_zone_worker(review=make_rejecting_review("b.example.org")) as harness:
         harness.worker.apply_plan_nowait(good_plan)
@@ -662,7 +662,7 @@ async def test_change_rejected_by_name_servers_is_rolled_back(
 
 
 async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
-    """Rule 2.6 of `safety.md`."""
+    """Rule 2.6 of `leadership.md`."""
 
     async def review(written_plan: Plan) -> Rollback | None:
         harness.gate.set_lease(None)

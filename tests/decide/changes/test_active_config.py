@@ -30,7 +30,7 @@ IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
 
 def test_config_differences_of_a_new_leader_are_held() -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D, ttl=300)
     )
@@ -50,7 +50,7 @@ def test_config_differences_of_a_new_leader_are_held() -> None:
 def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
     resolution: str,
 ) -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     api_lb = make_balancer("api.example.org", IP_A, IP_B)
     sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B), api_lb), www_lb(IP_A, IP_B))
     [alert] = sim.status.attention
@@ -113,7 +113,7 @@ def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
 
 
 def test_failover_continues_while_a_config_change_is_held() -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D, ttl=300)
     )
@@ -155,7 +155,7 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
 
 
 def test_held_config_is_applied_once_all_voters_have_it() -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D)
     )
@@ -172,7 +172,7 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
 
 
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_C), digest="old"
     )

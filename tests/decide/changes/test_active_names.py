@@ -1,4 +1,4 @@
-"""With a Lease, a leader whose file lacks an active name raises a page (`safety.md` 3.5)."""
+"""With a Lease, a leader whose file lacks an active name raises a page (`leadership.md` 3.5)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A [discover] table stands for its names in the active configuration (`safety.md` 3.5)."""
+"""A [discover] table stands for its names in the active configuration (`leadership.md` 3.5)."""
 
 from __future__ import annotations
 

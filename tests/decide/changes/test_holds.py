@@ -11,17 +11,17 @@ RULE_NAMES = [
     rule.__name__
     for rule in (*holds.PRE_COMPARISON_RULES, *holds.PRE_GUARD_RULES, *holds.POST_GUARD_RULES)
 ]
-SAFETY_PAGE = (ROOT / "docs/internals/safety.md").read_text()
+GUARD_DOCUMENT = (ROOT / "docs/internals/guard.md").read_text()
 
 
 def test_table_of_obstacles_names_exactly_the_planners_rules() -> None:
-    table = SAFETY_PAGE.partition("| obstacle | rule |")[2].partition("\n\n")[0]
+    table = GUARD_DOCUMENT.partition("| obstacle | rule |")[2].partition("\n\n")[0]
     rule_column = " ".join(row.split("|")[2] for row in table.splitlines()[1:])
     assert set(re.findall(r"`(\w+)`", rule_column)) == set(RULE_NAMES)
 
 
-def test_safety_rules_give_the_order_in_which_the_rules_apply() -> None:
-    order_paragraph = SAFETY_PAGE.partition("changes/holds.py`")[2].partition("\n\n")[0]
+def test_guard_document_gives_the_order_in_which_the_rules_apply() -> None:
+    order_paragraph = GUARD_DOCUMENT.partition("changes/holds.py`")[2].partition("\n\n")[0]
     assert re.findall(r"`(\w+)`", order_paragraph) == RULE_NAMES
 
 

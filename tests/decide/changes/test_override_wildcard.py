@@ -1,4 +1,4 @@
-"""``override-wildcard`` lifts the hold for a wildcard, and no other (`safety.md` 3.13)."""
+"""``override-wildcard`` lifts the hold for a wildcard, and no other (`guard.md` 3.13)."""
 
 from __future__ import annotations
 

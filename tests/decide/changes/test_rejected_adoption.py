@@ -1,4 +1,4 @@
-"""Adoption never applies a change that an operator has rejected (`safety.md` 3.3)."""
+"""Adoption never applies a change that an operator has rejected (`guard.md` 3.3)."""
 
 from __future__ import annotations
 

@@ -91,7 +91,7 @@ def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None
 
 
 def test_name_with_a_config_error_is_not_released() -> None:
-    """Its records stay as they are, whatever is known of them (`safety.md` 3.4)."""
+    """Its records stay as they are, whatever is known of them (`guard.md` 3.4)."""
     invalid_lb = LoadBalancer(OLD_NAME, (), fault="its configuration has a mistake: x")
     sim = ControllerSim(settings(KEPT_LB, REMOVED_LB)).start()
     sim.vote_all("up")

@@ -1,4 +1,4 @@
-"""A declaration gets a whole name or none of it (`safety.md` 3.3)."""
+"""A declaration gets a whole name or none of it (`guard.md` 3.3)."""
 
 from __future__ import annotations
 

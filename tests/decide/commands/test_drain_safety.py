@@ -1,4 +1,4 @@
-"""Only addresses that are known to be healthy count as remaining in a drain (`safety.md` 4.3)."""
+"""Only addresses that are known to be healthy count as remaining in a drain (`drains.md` 8.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard protects against broken monitoring, not against declared moves (`safety.md` 4.4)."""
+"""The guard protects against broken monitoring, not against declared moves (`guard.md` 4.4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard counts only the addresses that are withdrawn and not restored (`safety.md` 4.4)."""
+"""The guard counts only the addresses that are withdrawn and not restored (`guard.md` 4.4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A failed server leaves all of its names while they keep enough others (`safety.md` 4.4)."""
+"""A failed server leaves all of its names while they keep enough others (`guard.md` 4.4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard does not count healthy standbys that leave in a failback (`safety.md` 4.4)."""
+"""The guard does not count healthy standbys that leave in a failback (`guard.md` 4.4)."""
 
 from __future__ import annotations
 

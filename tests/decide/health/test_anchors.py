@@ -145,7 +145,7 @@ def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn
 
 @pytest.mark.parametrize("is_disputed", [False, True])
 def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool) -> None:
-    """Rule 4.2 of `safety.md`: after a start, and while another agent sees the endpoints up."""
+    """Rule 4.2 of `votes.md`: after a start, and while another agent sees the endpoints up."""
     sim = ControllerSim(anchored_settings(*ANCHOR_IPS)).start()
     sim.publish("www.example.org", *ENDPOINT_IPS)
     sim.vote_all("up")
@@ -164,7 +164,7 @@ def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool)
 
 
 def test_each_failure_waits_for_its_own_check_of_the_anchors(sim) -> None:
-    """Rule 4.2 of `safety.md`."""
+    """Rule 4.2 of `votes.md`."""
     (anchor, _) = sim.settings.anchors
     for address in ENDPOINT_IPS[:2]:
         for agent in ("a1", "a2"):
@@ -231,7 +231,7 @@ def reload_with_another_name(sim: ControllerSim, address: str) -> None:
 
 @pytest.mark.parametrize("new_address", ["192.0.1.9", "192.0.3.9"])
 def test_reload_neither_ends_nor_renews_the_wait_for_the_anchors(sim, new_address: str) -> None:
-    """Rule 4.2 of `safety.md`."""
+    """Rule 4.2 of `votes.md`."""
     (anchor, _) = sim.settings.anchors
     for agent in ("a1", "a2"):
         sim.vote(agent, {ENDPOINT_IPS[0]: "down"})

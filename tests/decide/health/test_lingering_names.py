@@ -1,4 +1,4 @@
-"""A published name is checked for a minute after it is undeclared (`safety.md` 3.19)."""
+"""A published name is checked for a minute after it is undeclared (`votes.md` 3.19)."""
 
 from __future__ import annotations
 

@@ -48,21 +48,21 @@ def checked_hosts(sim: ControllerSim) -> set[str]:
 
 
 def test_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(with_empty_source(discovering_balancer()), IP_A, IP_B)
     discover_addresses(sim, IP_B)
     assert sim.dns(WWW) == (IP_B,)
 
 
 def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(discovering_balancer(IP_A, IP_B))
     reload(sim, discovering_balancer(IP_B))
     assert sim.dns(WWW) == (IP_B,)
 
 
 def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first_read() -> None:
-    """Rule 3.11 of `safety.md`."""
+    """Rule 3.11 of `votes.md`."""
     sim = ControllerSim(settings(with_empty_source(discovering_balancer()), adopt_existing=True))
     sim.publish(WWW, IP_A)
     sim.holds_reads = True
@@ -82,7 +82,7 @@ def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first
 
 
 def test_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(discovering_balancer(IP_C), IP_A, IP_B)
     reload(sim, discovering_balancer(IP_C, source=EMPTY_SOURCE))
     sim.wait(100)
@@ -104,7 +104,7 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
     [make_balancer(WWW, IP_B, IP_C, down_after_s=5), discovering_balancer(IP_B, down_after_s=5)],
 )
 def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, new_lb)
     sim.wait(30)
@@ -121,7 +121,7 @@ def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) ->
 def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement(
     subject: str,
 ) -> None:
-    """Rule 4.10 of `safety.md`. The pause keeps the drained address in DNS until it is removed."""
+    """Rule 4.10 of `votes.md`. The pause keeps the drained address in DNS until it is removed."""
     sim = serving_sim(
         make_balancer(WWW, replace(make_endpoint(f"tcp://{IP_A}:80"), site="fra"), IP_B)
     )
@@ -175,7 +175,7 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
 def test_removed_address_that_an_unconfirmed_write_may_have_added_is_checked(
     has_restarted: bool,
 ) -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(make_balancer(WWW, IP_B))
     sim.holds_reads = True
     sim.lose_responses(is_applied=True)
@@ -228,7 +228,7 @@ def restart_controller(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSi
 
 
 def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(discovering_balancer(IP_A, IP_B))
     reload(sim, discovering_balancer(IP_B, IP_C))
     assert sim.dns(WWW) == (IP_A, IP_B)
@@ -236,14 +236,14 @@ def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
 
 
 def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer(IP_A, IP_B))
     assert restart_controller(sim, discovering_balancer(IP_B)).dns(WWW) == (IP_B,)
 
 
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim, new_lb = (
         serving_sim(discovering_balancer(IP_A, IP_B)),
         discovering_balancer(IP_B, source=EMPTY_SOURCE),

@@ -1,4 +1,4 @@
-"""A site's drain or force-down keeps every address that it has covered (`safety.md` 4.3)."""
+"""A site's drain or force-down keeps every address that it has covered (`drains.md` 8.1)."""
 
 from __future__ import annotations
 

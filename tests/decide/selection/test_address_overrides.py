@@ -1,4 +1,4 @@
-"""A drain or force-down follows its address when the check changes (`safety.md` 4.3)."""
+"""A drain or force-down follows its address when the check changes (`drains.md` 8.1)."""
 
 from __future__ import annotations
 

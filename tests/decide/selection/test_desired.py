@@ -65,9 +65,9 @@ def select(
     )
 
 
-def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
-    page = (ROOT / "docs/internals/safety.md").read_text()
-    documented_rules = re.findall(r"^ +\| `(\w+)` \| ([a-z, -]+) \|", page, re.MULTILINE)
+def test_votes_document_lists_the_rules_in_the_order_of_the_code() -> None:
+    page = (ROOT / "docs/internals/votes.md").read_text()
+    documented_rules = re.findall(r"^\| `(\w+)` \| ([a-z, -]+) \|", page, re.MULTILINE)
     rules = (*ADDRESS_RULES, *CNAME_RULES)
     assert documented_rules == [
         (rule.__name__, ", ".join(conditions)) for rule, conditions in rules

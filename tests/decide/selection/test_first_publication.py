@@ -27,7 +27,7 @@ def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
 
 
 def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, ttl=60)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start().vote_all("up")
@@ -65,7 +65,7 @@ def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> No
 def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     initial_vote: str, is_adopted: bool
 ) -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start(with_lease=False).vote_all(
@@ -78,7 +78,7 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
 
 
 def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, IP_A, IP_B)
     sim.start(with_lease=False).vote_all({IP_A: "up"})
@@ -103,7 +103,7 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
 def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     vote_rounds: list[dict[str, str]], is_adopted: bool
 ) -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     second_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B)
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, second_endpoint)))
     sim.publish(WWW, IP_A, IP_B)
@@ -121,7 +121,7 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
 
 
 def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     standby_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B, priority=1)
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, standby_endpoint)))
     sim.publish(WWW, IP_A, IP_B)
@@ -133,7 +133,7 @@ def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None
 
 
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, IP_C)
     sim.start().vote_all("up")
@@ -159,7 +159,7 @@ def sim_with_new_name() -> ControllerSim:
 def test_new_name_waits_for_the_first_result_of_its_primary(
     primary_vote: str, expected_ip: str
 ) -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = sim_with_new_name()
     sim.wait(5)
     sim.vote_all({IP_A: primary_vote})
@@ -209,7 +209,7 @@ def sim_restarted_with_primary_down() -> ControllerSim:
 def test_existing_name_waits_for_its_other_primary_after_a_start(
     primary_vote: str, expected_ip: str
 ) -> None:
-    """Rule 3.3 of `safety.md`."""
+    """Rule 3.3 of `guard.md`."""
     sim = sim_restarted_with_primary_down()
     assert f"for the first health state of {IP_B}" in sim.status.loadbalancers[WWW].sentence
     sim.vote_all({IP_B: primary_vote})

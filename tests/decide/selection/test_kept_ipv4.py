@@ -1,4 +1,4 @@
-"""A failed check never costs a name its A record (`safety.md` 4.3)."""
+"""A failed check never costs a name its A record (`votes.md` 4.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Failover and alerts while infrequent page checks have no result yet (`safety.md` 3.2)."""
+"""Failover and alerts while infrequent page checks have no result yet (`checks.md` 6.8)."""
 
 from __future__ import annotations
 

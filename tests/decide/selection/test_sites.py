@@ -211,7 +211,7 @@ def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
 
 
 def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = ControllerSim(
         settings(make_balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS), guard=GuardSettings(0.0))
     ).start()

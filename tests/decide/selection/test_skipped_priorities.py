@@ -1,4 +1,4 @@
-"""A name leaves a priority that could serve only IPv6 clients (`safety.md` 4.3)."""
+"""A name leaves a priority that could serve only IPv6 clients (`votes.md` 4.3)."""
 
 from __future__ import annotations
 

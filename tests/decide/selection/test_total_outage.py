@@ -1,4 +1,4 @@
-"""What is published while all endpoints fail and then recover (`safety.md` 4.9)."""
+"""What is published while all endpoints fail and then recover (`votes.md` 4.9)."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[
 
 
 def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
-    """Rule 4.9 of `safety.md`."""
+    """Rule 4.9 of `votes.md`."""
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, gap_s=595)
     fail_in_turn(sim, IP_B, gap_s=15)
@@ -74,7 +74,7 @@ def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
 
 @pytest.mark.parametrize("command_kind", ["drain", "force-down"])
 def test_address_withdrawn_by_an_override_is_not_republished(command_kind: CommandKind) -> None:
-    """Rule 4.9 of `safety.md`."""
+    """Rule 4.9 of `votes.md`."""
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A)
     assert sim.command(command_kind, IP_A).ok
@@ -307,7 +307,7 @@ def test_losing_all_ipv6_addresses_raises_a_warning() -> None:
 
 
 def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
-    """Rule 4.10 of `safety.md`."""
+    """Rule 4.10 of `votes.md`."""
     sim = healthy_sim(IP_A, IP_B, min_published=2)
     fail_in_turn(sim, IP_A)
     assert published_ips(sim) == (IP_A, IP_B)

@@ -68,7 +68,7 @@ def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
 
 
 def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
-    """Rule 3.11 of `safety.md`."""
+    """Rule 3.11 of `votes.md`."""
     sim = ControllerSim(settings(discovering_balancer(when_all_down="fallback", fallback=(IP_D,))))
     sim.publish(WWW, IP_A)
     sim.start()
@@ -82,7 +82,7 @@ def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
 
 
 def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
-    """Rule 3.11 of `safety.md`."""
+    """Rule 3.11 of `votes.md`."""
     sim = published_sim(IP_A, IP_B)
     sim.commit_errors.append("a member of an older release does not know this")
     discover_addresses(sim, IP_A, IP_B, IP_C)
@@ -147,7 +147,7 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
 
 
 def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = published_sim(*(f"192.0.2.{i}" for i in range(1, 9)))
     discover_addresses(sim, IP_A)
     sim.wait(100)
@@ -164,7 +164,7 @@ def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
 
 
 def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     addresses = tuple(f"192.0.2.{i}" for i in range(10, 30))
     sim = published_sim(*addresses)
     discover_addresses(sim, addresses[0])
@@ -174,7 +174,7 @@ def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
 
 
 def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     ipv6_address = "2001:db8::4"
     sim = ControllerSim(settings(discovering_balancer())).start()
     discover_addresses(sim, IP_A, IP_B, ipv6_address)
@@ -188,7 +188,7 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
 
 
 def test_failed_addresses_that_are_still_listed_do_not_count_as_dropped() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = published_sim(IP_A, IP_B, IP_C, IP_D)
     assert sim.command("pause").ok
     sim.vote_all({IP_A: "down", IP_B: "down"})
@@ -199,7 +199,7 @@ def test_failed_addresses_that_are_still_listed_do_not_count_as_dropped() -> Non
 
 
 def test_dropping_the_last_address_after_a_failure_is_held() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = published_sim(IP_A, IP_B, when_all_down="none")
     sim.vote_all({IP_B: "down"})
     discover_addresses(sim, IP_B)
@@ -209,7 +209,7 @@ def test_dropping_the_last_address_after_a_failure_is_held() -> None:
 
 
 def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
-    """Rule 4.4 of `safety.md`."""
+    """Rule 4.4 of `guard.md`."""
     sim = published_sim(IP_A, IP_B)
     sim.publish(WWW, IP_A, IP_B, *(f"203.0.113.{number}" for number in range(4)))
     assert sim.command("sync").ok
@@ -217,7 +217,7 @@ def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
 
 
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
-    """Rule 3.11 of `safety.md`."""
+    """Rule 3.11 of `votes.md`."""
     sim_settings = settings(discovering_balancer(IP_A), digest="same")
     old_sim = ControllerSim(sim_settings).start()
     old_sim.vote_all("up")
@@ -251,7 +251,7 @@ def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> Non
 
 
 def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
-    """Rule 4.12 of `safety.md`."""
+    """Rule 4.12 of `votes.md`."""
     sim = published_sim(IP_A, IP_B, failback="manual")
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
@@ -268,7 +268,7 @@ def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
 
 
 def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
-    """Rule 4.12 of `safety.md`."""
+    """Rule 4.12 of `votes.md`."""
     sim = published_sim(IP_A, IP_B, failback="manual")
     sim.vote_all({IP_A: "down"})
     sim.wait(5)

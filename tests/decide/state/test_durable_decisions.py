@@ -287,7 +287,7 @@ def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
     "held", [set_up_held_adoption, set_up_held_withdrawal, set_up_held_failback]
 )
 def test_rejection_survives_a_brief_removal_of_its_name(held: HeldChangeSetup) -> None:
-    """Held drift is left out: releasing an edited record ends its ownership (`safety.md` 3.9)."""
+    """Held drift is left out: releasing an edited record ends ownership (`leadership.md` 3.9)."""
     sim, votes_by_ip = sim_with_rejected_change(held)
     for _ in range(2):
         sim.feed(SettingsChanged(settings()))

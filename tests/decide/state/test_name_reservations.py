@@ -1,4 +1,4 @@
-"""A name keeps its namespace for ten minutes after it was last declared (`safety.md` 3.19)."""
+"""A name keeps its namespace for ten minutes after it was last declared (`votes.md` 3.19)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Overrides expire correctly on machines whose wall clock is wrong (`safety.md` 5.6)."""
+"""Overrides expire correctly on machines whose wall clock is wrong (`leadership.md` 5.6)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def reboot(old_sim: ControllerSim, *, downtime_s: float, ahead_s: float = 0.0) -
 def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     ahead_s: float,
 ) -> None:
-    """Rule 5.6 of `safety.md`."""
+    """Rule 5.6 of `leadership.md`."""
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
     sim = reboot(old_sim, downtime_s=60, ahead_s=ahead_s)

@@ -1,4 +1,4 @@
-"""When the provider or its location changes, ownership does not move with it (`safety.md` 3.8)."""
+"""When the provider or its location changes, ownership does not follow (`leadership.md` 3.8)."""
 
 from __future__ import annotations
 

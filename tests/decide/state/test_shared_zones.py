@@ -1,5 +1,5 @@
 """Stored state for a shared zone stays with its provider when providers are added, removed or
-reordered (`safety.md` 3.8).
+reordered (`leadership.md` 3.8).
 """
 
 from __future__ import annotations

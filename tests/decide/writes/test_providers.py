@@ -1,5 +1,5 @@
-"""Several providers: each zone belongs to one of them (`safety.md` 3.8), and they do not wait for
-each other."""
+"""Several providers: each zone belongs to one of them (`leadership.md` 3.8), and they do not wait
+for each other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Someone else's edit of a released name ends dnslb's ownership (`safety.md` 3.4)."""
+"""Someone else's edit of a released name ends dnslb's ownership (`guard.md` 3.4)."""
 
 from __future__ import annotations
 

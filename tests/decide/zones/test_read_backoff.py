@@ -1,4 +1,4 @@
-"""A back-off ends with its cause (`safety.md` 3.18)."""
+"""A back-off ends with its cause (`guard.md` 3.18)."""
 
 from __future__ import annotations
 

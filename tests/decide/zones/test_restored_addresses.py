@@ -168,7 +168,7 @@ def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
 
 
 def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> None:
-    """Rule 3.15 of `safety.md`."""
+    """Rule 3.15 of `guard.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))
     lbs = [make_balancer(f"www.{zone}", IP_A, IP_B, IPV6) for zone in zones]
     capabilities = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))

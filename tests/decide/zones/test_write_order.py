@@ -1,4 +1,4 @@
-"""A failover is written first, and a failure delays only what failed (`safety.md` 3.17, 3.18)."""
+"""A failover is written first, and a failure delays only what failed (`guard.md` 3.17, 3.18)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only the holder's own release ends the wait for a Lease (`safety.md` 1.7)."""
+"""Only the holder's own release ends the wait for a Lease (`leadership.md` 1.7)."""
 
 from __future__ import annotations
 

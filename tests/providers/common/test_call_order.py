@@ -1,4 +1,4 @@
-"""A failover's provider calls go ahead of those of other jobs (`safety.md` 3.17)."""
+"""A failover's provider calls go ahead of those of other jobs (`guard.md` 3.17)."""
 
 from __future__ import annotations
 

@@ -557,7 +557,7 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
 
 
 def test_local_processing_delay_does_not_count_toward_timeout() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     schedule = CheckScheduler(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=0.5)), 0.0)
     _, (check,) = schedule.process_due(0.0)
@@ -584,7 +584,7 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
 
 
 def test_second_stall_does_not_restart_round_again() -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     monitors = [tcp_monitor(n, interval_s=100.0) for n in (1, 2, 3)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(10.0)

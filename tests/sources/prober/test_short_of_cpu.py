@@ -68,7 +68,7 @@ async def test_checks_take_most_of_the_cpu_if_their_votes_would_expire(
 async def test_failed_server_is_voted_down_and_slow_ones_stay_up(
     harness: ProberHarness, failure: CheckResult | None, autojump_clock: MockClock
 ) -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     harness.check_duration_s = 0.9
     async with harness.run_prober():
         await trio.sleep(10)

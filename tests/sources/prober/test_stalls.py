@@ -218,6 +218,6 @@ class StallingInstance:
 async def test_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
     pattern_name: str, seed: int, mock_clock: MockClock
 ) -> None:
-    """Rule 3.2 of `safety.md`."""
+    """Rule 3.2 of `checks.md`."""
     mock_clock.autojump_threshold = 0
     await StallingInstance(STALL_PATTERNS[pattern_name], seed, mock_clock).run()

@@ -93,7 +93,7 @@ def test_overrides_survive_a_restart(daemon_harness: DaemonHarness, signum: int)
 def test_clear_from_before_a_restart_does_not_end_a_later_drain(
     daemon_harness: DaemonHarness,
 ) -> None:
-    """Rule 5.9 of `safety.md`."""
+    """Rule 5.9 of `drains.md`."""
     daemon_harness.start()
     daemon_harness.wait_octets("1", "2")
     late_command, clear_request = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}

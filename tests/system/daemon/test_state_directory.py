@@ -1,4 +1,4 @@
-"""A single instance whose state directory is lost while it runs (`safety.md` 3.12)."""
+"""A single instance whose state directory is lost while it runs (`leadership.md` 3.12)."""
 
 from __future__ import annotations
 

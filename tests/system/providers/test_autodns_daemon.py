@@ -1,7 +1,7 @@
 """The daemon against the AutoDNS double: normal operation, error bursts and a rejected password.
 
 Each test starts from the state of a clean shutdown, because otherwise the first write waits ten
-seconds for a predecessor's (`safety.md` 2.4).
+seconds for a predecessor's (`leadership.md` 2.4).
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ def test_membership_change_keeps_the_reloaded_agent_list(
 def test_leadership_returns_to_the_only_member_with_the_active_configuration(
     start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    """Rule 3.5 of `safety.md`."""
+    """Rule 3.5 of `leadership.md`."""
     dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=3)
     deployment = RaftDeployment(cluster, dns_setup)

@@ -28,7 +28,7 @@ def test_dns_stays_correct_across_leader_changes(
 ) -> None:
     """The steps share one cluster, because starting processes is slow.
 
-    Each member has its own key (`safety.md` 3.8).
+    Each member has its own key (`leadership.md` 3.8).
     """
     dns_setup = BindSetup(tmp_path, start_named, members=("m1", "m2", "m3"))
     deployment = RaftDeployment(make_cluster(provider_toml=dns_setup.toml, endpoints=2), dns_setup)

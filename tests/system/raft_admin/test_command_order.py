@@ -1,4 +1,4 @@
-"""Commands to real members take effect in order, despite member failures (`safety.md` 5.9)."""
+"""Commands to real members take effect in order, despite member failures (`drains.md` 5.9)."""
 
 from __future__ import annotations
 

@@ -95,7 +95,7 @@ class RaftMember:
     - A member that is not in its latest configuration is "waiting", and never campaigns.
 
     Each event method (`tick`, `receive` and so on) makes the log durable before it returns its
-    `Effects`, so no message can depend on state that a crash would lose (`safety.md` 5.1).
+    `Effects`, so no message can depend on state that a crash would lose (`leadership.md` 5.1).
     Configuration changes take effect when they are appended, and only one may be uncommitted at a
     time.
 
@@ -339,8 +339,8 @@ class RaftMember:
     def transfer_leadership(self, target: str | None, now: Now) -> tuple[str, Effects]:
         """Start a leadership transfer to ``target``, or to the most up-to-date voter if None.
 
-        Gives up the lease for the rest of this term, then sends `TimeoutNow` (`safety.md` 1.5). No
-        DNS write may be in flight. If no member takes over, this one steps down, since a leader
+        Gives up the lease for the rest of this term, then sends `TimeoutNow` (`leadership.md` 1.5).
+        No DNS write may be in flight. If no member takes over, this one steps down, since a leader
         without a lease is useless. Raises `CommandRefused` if no successor is ready.
         """
         self._refuse_unless_leading()
@@ -352,7 +352,7 @@ class RaftMember:
         return self._handle_event(now, lambda: self._engine.step_down(self.term))
 
     def drop_lease(self) -> None:
-        """Drop the lease after a clock jump (`safety.md` 1.1); the next round renews it."""
+        """Drop the lease after a clock jump (`leadership.md` 1.1); the next round renews it."""
         self._context.lease = self._context.lease.forget_rounds()
 
     def take_snapshot(self, now: Now) -> Effects:
@@ -491,7 +491,7 @@ def is_log_unused(log: RaftLog) -> bool:
 def bootstrap_cluster(
     log: RaftLog, *, member_id: str, address: str, cluster_id: str, epoch: int
 ) -> bool:
-    """Create a new cluster with this member as its only voter (`safety.md` 5.3).
+    """Create a new cluster with this member as its only voter (`leadership.md` 5.3).
 
     Returns False and changes nothing if the directory has ever belonged to a cluster, so
     -raft-bootstrap can safely stay in a unit file. ``cluster_id`` is a new random hexadecimal

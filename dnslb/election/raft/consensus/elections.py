@@ -2,7 +2,7 @@
 
 Three mechanisms make elections rare and fast. A candidate runs a pre-vote first. A member rejects
 pre-votes if it recently heard from a leader. A member campaigns early when its connection to the
-leader closes. None of this shortens a lease that a member has acknowledged (`safety.md` 1.6).
+leader closes. None of this shortens a lease that a member has acknowledged (`leadership.md` 1.6).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The Raft leader's lease, which ensures that two leaders never write DNS at the same time. No I/O.
 
 All times are passed in as seconds on this member's own boot clock. Only durations are sent to other
-members (`safety.md` 1). `LeaseState` has the theory of operation.
+members (`leadership.md` 1.1 to 1.6). `LeaseState` has the theory of operation.
 """
 
 from __future__ import annotations

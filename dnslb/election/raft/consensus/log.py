@@ -119,7 +119,7 @@ def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | 
     """Return why ``leader`` must reject a configuration change, or None if it is allowed.
 
     At most one voter may be added or removed at a time, so that every old quorum overlaps every new
-    one (`safety.md` 5.0).
+    one (`leadership.md` 5.0).
     """
     old_config = change.old
     new_cfg = change.new
@@ -173,7 +173,7 @@ def decode_change(data: bytes) -> ConfigurationChange:
 BOOTSTRAP_EPOCH = 1
 """The placeholder epoch during bootstrap, under which no member may write.
 
-The leader replaces it once all initial members are voters (`safety.md` 5.3).
+The leader replaces it once all initial members are voters (`leadership.md` 5.3).
 """
 
 COMMAND_TYPE = b"\x00"
@@ -330,8 +330,8 @@ class RaftInvariantError(AssertionError):
 class RaftLog:
     """A member's Raft log, snapshot and hard state, held in memory and persisted by `sync`.
 
-    Call `sync` before sending any message that depends on a change (`safety.md` 5.1). Violating a
-    Raft invariant raises `RaftInvariantError`: a gap in the log, a second vote in one term, a
+    Call `sync` before sending any message that depends on a change (`leadership.md` 5.1). Violating
+    a Raft invariant raises `RaftInvariantError`: a gap in the log, a second vote in one term, a
     decreasing term, or the removal of a committed entry.
     """
 

@@ -1,7 +1,7 @@
 """The Raft protocol messages and their MessagePack encoding. No I/O.
 
 Decoding checks the type and bounds of every field and, unlike pickle, runs no code. Messages carry
-durations, never timestamps (`safety.md` 1.2 to 1.5).
+durations, never timestamps (`leadership.md` 1.2 to 1.5).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Transfers the leadership to another voter (`safety.md` 1.5)."""
+"""Transfers the leadership to another voter (`leadership.md` 1.5)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Each call sends a command only once. If there is no response, it raises `CommandInDoubt`.
 The member that received the command has already authorized it. If that member stops waiting, for
-example because its client has gone, the leader drops the command too (`safety.md` 5.9).
+example because its client has gone, the leader drops the command too (`drains.md` 5.9).
 """
 
 from __future__ import annotations

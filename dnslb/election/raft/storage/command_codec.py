@@ -49,7 +49,7 @@ COMMAND_VERSION = 7
 """The newest command version.
 
 Increment it for every new kind of command or field, and update `_required_version`. A leader
-proposes only commands that all members have announced support for (`safety.md` 5.5).
+proposes only commands that all members have announced support for (`leadership.md` 5.5).
 """
 BASELINE_VERSION = 2
 """The highest Raft command version that every release supports.

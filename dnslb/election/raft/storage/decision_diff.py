@@ -60,7 +60,8 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 
     A new leader must be able to continue from the state after any step. That holds because DNS is
     written only after the last step, and because owned records are removed before the record of
-    where their zone was hosted (`safety.md` 3.8). All ages are as of when the step was proposed.
+    where their zone was hosted (`leadership.md` 3.8). All ages are as of when the step was
+    proposed.
     """
 
     since_wall: float

@@ -29,7 +29,7 @@ class MemberFiles:
 
     Until the files are rewritten, the member keeps using the database that it has open. That is
     safe: a restart finds either that complete database or none, and an empty directory is never
-    accepted as this member (`safety.md` 5.2). Like all database access, the rewrite runs on the
+    accepted as this member (`leadership.md` 5.2). Like all database access, the rewrite runs on the
     event loop, so nothing changes during the copy.
     """
 

@@ -1,4 +1,6 @@
-"""An idealised Raft with an adversary, which checks the real lease code against `safety.md` 1.
+"""An idealised Raft with an adversary, which checks the real lease code against the safety rules.
+
+The rules are `leadership.md` 1.1 to 1.6.
 
 Unlike in the real engine, logs are tuples and storage is perfect. Messages may arrive at any later
 time, twice or never; members pause for any duration; and clocks drift by the assumed maximum.

@@ -59,7 +59,7 @@ def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() ->
 
 
 def test_a_new_leader_waits_for_what_its_voter_promised() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     harness = elected_leader(promise_left_s=0.3)
     harness.acknowledge("b")
     lease_interval = harness.member.lease()
@@ -69,7 +69,7 @@ def test_a_new_leader_waits_for_what_its_voter_promised() -> None:
 
 
 def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.connect("b")
     harness.now_mono += 0.1
@@ -78,7 +78,7 @@ def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
 
 
 def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     harness = MemberHarness("abc", nonvoter_ids="")
     harness.now_mono += 50
     harness.connect("b", "c")
@@ -90,7 +90,7 @@ def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
 
 
 def test_rejected_append_also_counts_as_a_lease_promise() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.now_mono += 50
     harness.connect("b", "c")
@@ -102,7 +102,7 @@ def test_rejected_append_also_counts_as_a_lease_promise() -> None:
 
 
 def test_node_waiting_to_be_added_also_makes_lease_promises() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     harness = MemberHarness("")
     harness.now_mono += 50
     harness.connect("b", "c")
@@ -112,7 +112,7 @@ def test_node_waiting_to_be_added_also_makes_lease_promises() -> None:
 
 
 def test_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     harness = MemberHarness("ab")
     harness.become_leader("b")
     harness.acknowledge("b")
@@ -133,7 +133,7 @@ def test_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
 
 
 def test_a_jump_of_the_wall_clock_drops_the_lease() -> None:
-    """Rule 1.1 of `safety.md`."""
+    """Rule 1.1 of `leadership.md`."""
     harness = elected_leader()
     harness.acknowledge("b")
     harness.member.drop_lease()
@@ -165,7 +165,7 @@ def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
 
 
 def test_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     harness = elected_leader(promise_left_s=0.3)
     harness.acknowledge("b")
     harness.now_mono += 0.1
@@ -182,7 +182,7 @@ def test_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
 
 
 def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     harness = elected_leader()
     harness.acknowledge("b")
     harness.record_effects(harness.member.transfer_leadership("b", harness.now)[1])
@@ -219,7 +219,7 @@ def test_transfer_to_a_lagging_member_is_refused() -> None:
 
 
 def test_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.now_mono += 50
     fill_log(harness, 5)
@@ -235,7 +235,7 @@ def test_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> N
 
 @pytest.mark.parametrize(("peer", "term"), [("c", 1), ("b", 0), ("b", 2)])
 def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int) -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
     harness.deliver_append("b", 1, 2, 0)
@@ -244,7 +244,7 @@ def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: i
 
 
 def test_lease_release_does_not_apply_to_a_later_election() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.now_mono += 50
     fill_log(harness, 5)
@@ -275,7 +275,7 @@ def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
 
 
 def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
-    """Rule 1.6 of `safety.md`."""
+    """Rule 1.6 of `leadership.md`."""
     harness = MemberHarness("abc")
     harness.now_mono += 50
     harness.connect("b", "c")

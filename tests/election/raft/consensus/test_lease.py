@@ -1,4 +1,4 @@
-"""The lease rules of `safety.md`, step by step. Each test's docstring names its rule."""
+"""The lease rules of `leadership.md`, step by step. Each test's docstring names its rule."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def lease_end(state: LeaseState) -> float:
 
 
 def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
-    """Rule 1.1 of `safety.md`."""
+    """Rule 1.1 of `leadership.md`."""
     state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=5.0), "b")
     cleared_state = state.forget_rounds()
     assert cleared_state.lease_interval(VOTERS) is None
@@ -67,7 +67,7 @@ def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
 
 
 def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = leader_state().begin_heartbeat_round(now_boot=5.0)
     assert state.lease_interval(VOTERS) is None
     assert lease_end(acknowledged_by(state, "b")) == 5.0 + LEASE_S
@@ -78,7 +78,7 @@ def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
 
 
 def test_lease_needs_three_of_five_voters() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     five_voters = ("a", "b", "c", "d", "e")
     state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "b")
     assert state.lease_interval(five_voters) is None
@@ -86,7 +86,7 @@ def test_lease_needs_three_of_five_voters() -> None:
 
 
 def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "x", "y")
     assert state.lease_interval(VOTERS) is None
     assert acknowledged_by(state, "b").lease_interval(("b", "c")) is None
@@ -94,7 +94,7 @@ def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
 
 
 def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     sole_voter_state = (
         make_lease_state()
         .become_candidate(1, now=0.0)
@@ -112,19 +112,19 @@ def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
 def test_an_acknowledgement_counts_only_for_its_term_and_round(
     term: int, round_number: int
 ) -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = leader_state(term=2).begin_heartbeat_round(now_boot=0.0)
     assert state.record_ack("b", term=term, round_number=round_number) == state
 
 
 def test_heartbeat_round_carries_the_lease_duration() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = leader_state().begin_heartbeat_round(now_boot=0.0)
     assert state.rounds[-1].lease_s == LEASE_S
 
 
 def test_stepping_down_ends_the_lease_at_once() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = acknowledged_by(
         leader_state().begin_heartbeat_round(now_boot=0.0), "b"
     ).become_follower()
@@ -133,7 +133,7 @@ def test_stepping_down_ends_the_lease_at_once() -> None:
 
 
 def test_a_new_term_starts_with_nothing_acknowledged() -> None:
-    """Rule 1.2 of `safety.md`."""
+    """Rule 1.2 of `leadership.md`."""
     state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "b", "c")
     reelected_state = (
         state.become_candidate(2, now=5.0)
@@ -149,14 +149,14 @@ def test_a_new_term_starts_with_nothing_acknowledged() -> None:
 
 
 def test_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     assert make_lease_state().promise(now_boot=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (
         1 + CLOCK_DRIFT_MAX
     )
 
 
 def test_the_longest_promise_stays() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     state = (
         make_lease_state().promise(now_boot=0.0, lease_s=10.0).promise(now_boot=1.0, lease_s=0.5)
     )
@@ -168,27 +168,27 @@ def test_the_longest_promise_stays() -> None:
 
 
 def test_leader_is_bound_by_the_promise_that_it_requests() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     assert leader_state().begin_heartbeat_round(
         now_boot=4.0
     ).promised_until == 4.0 + promise_duration_s(LEASE_S)
 
 
 def test_restart_promises_the_longest_lease_ever_acknowledged() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     restarted_state = LeaseState.at_startup("a", now=7.0, lease_s=1.0, longest_s=2.5)
     assert restarted_state.promised_until == 7.0 + promise_duration_s(2.5)
 
 
 def test_first_start_promises_the_configured_lease_duration() -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     initial_state = LeaseState.at_startup("a", now=7.0, lease_s=1.0, longest_s=0.0)
     assert initial_state.promised_until == 7.0 + promise_duration_s(1.0)
 
 
 @pytest.mark.parametrize("lease_s", [0.0, -1.0, math.nan, math.inf, LEASE_S_MAX * 1.01])
 def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
-    """Rule 1.3 of `safety.md`."""
+    """Rule 1.3 of `leadership.md`."""
     with pytest.raises(InvalidValue):
         make_lease_state().promise(now_boot=0.0, lease_s=lease_s)
 
@@ -205,21 +205,21 @@ def lease_start(state: LeaseState, *, elected_at: float) -> float:
 
 
 def test_remaining_promise_time_decreases_to_zero() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = make_lease_state().promise(now_boot=0.0, lease_s=LEASE_S)
     assert state.promised_lease_remaining_s(0.5) == promise_duration_s(LEASE_S) - 0.5
     assert state.promised_lease_remaining_s(9.0) == 0.0
 
 
 def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = make_lease_state().become_candidate(1, now=0.0)
     state = state.record_vote(1, wait_s=0.9, now_boot=0.1).record_vote(1, wait_s=0.2, now_boot=0.2)
     assert lease_start(state, elected_at=0.2) == 1.0
 
 
 def test_new_leader_also_waits_for_its_own_promise() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = (
         make_lease_state(promised_until=3.0)
         .become_candidate(1, now=0.0)
@@ -229,13 +229,13 @@ def test_new_leader_also_waits_for_its_own_promise() -> None:
 
 
 def test_wait_starts_when_the_vote_is_received() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = make_lease_state().become_candidate(1, now=0.0).record_vote(1, wait_s=0.9, now_boot=0.5)
     assert lease_start(state, elected_at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = make_lease_state().become_candidate(2, now=0.0)
     assert state.record_vote(1, wait_s=1.0, now_boot=0.0) == state
     assert state.become_leader().record_vote(2, wait_s=1.0, now_boot=0.0) == state.become_leader()
@@ -243,7 +243,7 @@ def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
 
 @pytest.mark.parametrize("promise_left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
 def test_vote_with_an_out_of_range_promise_is_rejected(promise_left_s: float) -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     with pytest.raises(InvalidValue):
         make_lease_state().become_candidate(1, now=0.0).record_vote(
             1, wait_s=promise_left_s, now_boot=0.0
@@ -251,7 +251,7 @@ def test_vote_with_an_out_of_range_promise_is_rejected(promise_left_s: float) ->
 
 
 def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
-    """Rule 1.4 of `safety.md`."""
+    """Rule 1.4 of `leadership.md`."""
     state = (
         make_lease_state()
         .become_candidate(1, now=0.0)
@@ -265,7 +265,7 @@ def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 
 
 def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     state, release = acknowledged_by(
         leader_state().begin_heartbeat_round(now_boot=0.0), "b"
     ).release(now_boot=0.1)
@@ -285,7 +285,7 @@ def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
 
 
 def test_release_passes_the_remaining_wait_to_the_successor() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     _, release = (
         leader_state(promise_left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
     )
@@ -304,7 +304,7 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
 
 
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
-    """Rule 1.5 of `safety.md`."""
+    """Rule 1.5 of `leadership.md`."""
     late_candidate_state = make_lease_state(promised_until=9.0).become_candidate(
         3, now=4.0, release=LeaseRelease(1, 0.0)
     )

@@ -206,7 +206,7 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
 async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    """The first cluster's markers therefore refuse the second one (`safety.md` 5.3)."""
+    """The first cluster's markers therefore refuse the second one (`leadership.md` 5.3)."""
     async with unstarted_cluster(tmp_path) as cluster:
         epochs = set()
         for _ in range(2):

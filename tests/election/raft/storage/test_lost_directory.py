@@ -1,4 +1,4 @@
-"""A member whose directory is lost while it runs stays the same member (`safety.md` 3.12)."""
+"""A member whose directory is lost while it runs stays the same member (`leadership.md` 3.12)."""
 
 from __future__ import annotations
 
