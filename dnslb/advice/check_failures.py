@@ -81,7 +81,7 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
     if status_codes & BAD_HOST_CODES:
         return (
             "if the servers do not know this host name, add it to their configuration or set "
-            "host-header; if they reject only this path, set path to a page that works"
+            "host-header; if they reject only this path, set path to one that works"
         )
     if max(status_codes, default=0) >= 500:
         return "check the servers' logs: they return an HTTP error"
@@ -89,7 +89,7 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
         if problem_kind in problem_kinds:
             return advice
     if any(result.problem and result.problem.status for result in results):
-        return "set path to a page that works, or set expect to the status code of a healthy server"
+        return "set path to one that works, or set expect to the status code of a healthy server"
     if any(result.is_unverifiable_response for result in results):
         return "no action is needed if a TCP check of the port is sufficient"
     host = results[0].host if results else "192.0.2.1"

@@ -53,7 +53,7 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
     advice = "unless the website is static, check a path that the application answers"
     if is_auto_detected and set(paths) <= {"/"}:
         advice = (
-            'unless the website is static, set path to a page of the application, such as "/health"'
+            'unless the website is static, set path to a URL of the application, such as "/health"'
         )
     # Agents do not report the status, so the response may be a 401.
     return f"{advice}; behind a login, {login_hint}" if origin == "proxy" and not status else advice

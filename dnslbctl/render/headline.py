@@ -133,7 +133,7 @@ def _health_headline(status: messages.Status) -> Headline | None:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
     if waiting_count := status.get("names_awaiting_checks"):
         progress = f"{tally['total'] - waiting_count:,} of {count(tally['total'], 'name')}"
-        return Headline("STARTING", "warn", f"The first page checks are done for {progress}.")
+        return Headline("STARTING", "warn", f"The first website checks are done for {progress}.")
     if tally["unknown"]:
         return Headline("UNVERIFIED", "warn", _unknown_reason(status))
     rising_count = status.get("names_awaiting_up_after", 0)

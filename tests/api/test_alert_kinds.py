@@ -35,7 +35,7 @@ addresses stay in DNS as a last resort. Last check of 192.0.2.1: connection refu
     → next: dnslbctl why www.example.org
 ```
 
-This alert's title is "[outage](#outage)". Search this page for your alert's title, such as
+This alert's title is "[outage](#outage)". Search this reference for your alert's title, such as
 "unstable leadership", or for its kind, such as `raft-slow`.
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of

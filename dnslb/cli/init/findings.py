@@ -220,8 +220,8 @@ def _website_findings(
     text = "; ".join([text, *failures[:3]])
     if probe.lost:
         text += (
-            f"; {join_limited(probe.lost, 3)} served the same page for an unrelated host name, so "
-            "this website may no longer be hosted there"
+            f"; {join_limited(probe.lost, 3)} gave the same response for an unrelated host name, "
+            "so this website may no longer be hosted there"
         )
     if survey.records.wildcard:
         text += (

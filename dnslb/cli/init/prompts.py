@@ -83,7 +83,7 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
         kept_ips = tuple(address for address in site.records.addresses if address not in stale_ips)
         question = (
             f"{site.name} may no longer be hosted on {join_limited(stale_ips, 5)}: requests for an "
-            "unrelated host name return the same page. Withdraw from DNS?"
+            "unrelated host name get the same response. Withdraw from DNS?"
         )
         if kept_ips and _confirm(question):
             records = replace(site.records, addresses=kept_ips)

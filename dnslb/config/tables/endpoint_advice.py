@@ -175,7 +175,7 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
     port = _matching_text(_PORT_RE, table.get("port"))
     check_path = _matching_text(_PATH_RE, check)
     if host and check_path and not port:
-        return f'to check that page, set path = "{check_path}" in the load balancer\'s table'
+        return f'to check that URL, set path = "{check_path}" in the load balancer\'s table'
     scheme = check.lower() if isinstance(check, str) else ""
     if scheme not in SCHEMES:
         usual_schemes = (name for name, number in _PORT_BY_SCHEME.items() if str(number) == port)

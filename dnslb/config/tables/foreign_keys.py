@@ -131,7 +131,7 @@ _LB_KEYS_BY_ADVICE = {
         "interval",
         "period",
     ),
-    'to choose the page of an auto-detected check, write path = "/health"': (
+    'to choose the path of an auto-detected check, write path = "/health"': (
         "page",
         "path",
         "uri",

@@ -187,7 +187,7 @@ class AutoCheckKeys:
     path = LbKey(
         "path",
         REQUEST_PATH,
-        "the page of an [auto-detected "
+        "the URL path of an [auto-detected "
         "check](../guides/health-checks.md#checking-the-application); a final query parameter "
         "`dnslb-unique` gets a random value in each request",
         '`"/"`',

@@ -194,7 +194,7 @@ class ObjectWatch(Generic[V]):
                 return page.metadata.resource_version
             request = replace(request, page=page.metadata.next_page, limit=2 * request.limit)
         raise KubernetesInvalidResponse(
-            f"The response to the {request} has more than {_PAGES_MAX} pages."
+            f"The response to the {request} has more than {_PAGES_MAX} parts."
         )
 
     async def _read_page(self, request: SourceRequest) -> Page:

@@ -2,7 +2,7 @@
 # owner ID), and the settings in docs/install/README.md.
 #
 # critical: DNS may be wrong, or failover does not work. warning: can wait for working hours.
-# The `runbook` annotation lists the next steps, and `manual` the page that explains the problem.
+# The `runbook` annotation lists the next steps, and `manual` the section that explains the problem.
 #
 # dnslb groups its alerts into incidents, and delays them as it does its own notifications. Each
 # open incident fires one rule, without `for`, and DnslbClientsAffected if it gets worse. The other

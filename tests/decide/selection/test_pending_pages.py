@@ -102,7 +102,7 @@ def test_failed_server_leaves_once_a_majority_agrees() -> None:
     assert sim.dns(WWW) == (A, B, C)
     report_ports(sim, C, agents=slice(2), seconds=1)
     assert sim.dns(WWW) == (A, B)
-    assert "2 with an open port and a pending page check" in sim.status.changes[0].reason
+    assert "2 with an open port and a pending website check" in sim.status.changes[0].reason
     report_ports(sim, C, seconds=60)
     assert not alerts(sim)
 

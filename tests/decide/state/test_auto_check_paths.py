@@ -71,7 +71,7 @@ def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "404" in alert.sentence
-    assert alert.next.startswith("set path to a page that works")
+    assert alert.next.startswith("set path to one that works")
 
 
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:

@@ -245,7 +245,7 @@ def test_first_page_checks_are_shown_with_their_progress() -> None:
     checked_lb = make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"))
     waiting_lb = make_lb_view("b.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
     status_json = status(make_status(checked_lb, replace(waiting_lb, awaits_page_checks=True)))
-    detail = "The first page checks are done for 1 of 2 names."
+    detail = "The first website checks are done for 1 of 2 names."
     assert headline(status_json) == ("STARTING", "warn", detail)
 
 

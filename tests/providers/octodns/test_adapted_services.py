@@ -124,7 +124,7 @@ async def test_record_that_moves_to_an_earlier_page_is_not_taken_for_absent(
         return reply
 
     monkeypatch.setattr(harness.api, "route", route_then_delete)
-    with pytest.raises(ProviderTemporary, match="changed between its pages"):
+    with pytest.raises(ProviderTemporary, match="changed while it was read"):
         await harness.read()
 
 

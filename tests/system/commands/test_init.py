@@ -270,7 +270,7 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(
     vhost_server.server_close()
     config = parse_config(result)
     # The other one returns the same page for every host.
-    assert "; 192.0.2.2 served the same page" in " ".join(result.stdout.replace("# ", "").split())
+    assert "; 192.0.2.2 gave the same response" in " ".join(result.stdout.replace("# ", "").split())
     assert config["octodns-class"] == "octodns_hetzner.HetznerProvider"
     assert config["octodns"] == {"token": "env:HETZNER_TOKEN", "backend": "hcloud"}
     assert config["lb"] == {

@@ -20,8 +20,8 @@ _ADVICE_BY_FAILURE_REASON: Mapping[Obstacle | None, str] = {
     "servers-differ": f"The servers respond differently to the same request: {_PATH_ADVICE} that "
     "exists on all servers",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_PATH_ADVICE}",
-    "cache": "A cache answers every request that dnslb tried: exclude a page of the "
-    "application from caching, and check that page",
+    "cache": "A cache answers every request that dnslb tried: exclude a URL of the "
+    "application from caching, and check that URL",
     "not-application": "The given path is answered by a static file or by the web server itself: "
     "change it to a health endpoint of the application",
     "constant": "The given path returns the same response to every HTTP method, so the response "
@@ -78,7 +78,7 @@ def _app_not_reached_reason(check: ApplicationCheck) -> str:
         )
     if check.is_behind_login and check.login == "unknown":
         return (
-            "Even a page that does not exist asks for a login. Unless the application does that "
+            "Even a URL that does not exist asks for a login. Unless the application does that "
             f"itself, a server whose application has failed would stay in DNS: {LOGIN_ADVICE}"
         )
     if not check.chosen_requests:

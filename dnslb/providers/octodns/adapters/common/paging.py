@@ -42,7 +42,7 @@ def read_all_pages(
             break
     if not is_last or totals - {len(items)} or len(set(map(identify, items))) < len(items):
         raise ProviderTemporary(
-            f"the listing of {zone} is incomplete, or the zone changed between its pages; "
+            f"the listing of {zone} is incomplete, or the zone changed while it was read; "
             "it will be read again"
         )
     return items
