@@ -5,10 +5,7 @@ find the names of one outage seconds apart. While the health of any name is unkn
 waits briefly, and they open one incident.
 
 A stored held withdrawal fires from the start, 10 s before the watchdog reports the other names that
-were last seen down. It waits for those too.
-
-An alert waits `GATHER_S` for the others, unless its failure is already `OVERDUE_S` old. A
-withdrawal that was held before the start waits 15 s.
+were last seen down. It waits up to 15 s, so that those join it.
 """
 
 from __future__ import annotations

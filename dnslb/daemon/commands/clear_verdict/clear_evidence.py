@@ -16,6 +16,7 @@ from dnslb.api.text import join_limited, plural
 from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.daemon.commands.routes.server_comparison import is_failing
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.names import parse_qualified_name, plain_name
@@ -102,7 +103,7 @@ class ClearEvidence:
             await self._refresh(targets, since_mono)
             returning.update(await self._returning(targets))
             candidates = [target for target in targets if target in returning]
-            while sample := _sample_each_address(candidates):
+            while sample := _sample_each_address(candidates, self._limit_s):
                 await self._wait_for_votes(sample, since_mono, awaits_hangs=self._command.wait)
                 failures = self._describe_failures(sample)
                 if not failures:
@@ -178,7 +179,8 @@ class ClearEvidence:
     async def _refresh(self, targets: Sequence[_Target], since_mono: float) -> None:
         """Check the targets whatever their health, so that those that have recovered count."""
         explicit_targets = [target for target in targets if not target.is_auto_detected]
-        sample = _sample_each_address(target for target in targets if target.is_auto_detected)
+        websites = (target for target in targets if target.is_auto_detected)
+        sample = _sample_each_address(websites, self._limit_s)
         monitors = _monitors_of(explicit_targets + sample)
         timeout_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
         with trio.move_on_after(min(timeout_s, REFRESH_S_MAX, self._limit_s / 2)):
@@ -287,11 +289,18 @@ def _matches(view: EndpointView, selector: str) -> bool:
     return view.matches_selector(selector) or any(m.url == selector for m in view.monitors)
 
 
-def _sample_each_address(targets: Iterable[_Target]) -> list[_Target]:
-    """Return up to `SAMPLE_SIZE` evenly spaced targets of each address."""
+def _sample_each_address(targets: Iterable[_Target], limit_s: float) -> list[_Target]:
+    """Return up to `SAMPLE_SIZE` evenly spaced targets of each address.
+
+    Website checks have a request budget, so their sample is no larger than half of ``limit_s``
+    allows. The other half is for redirects and retries.
+    """
+    affordable_size = max(round(limit_s / 2 * WEBSITE_REQUESTS_PER_S), 1)
     sample: list[_Target] = []
     for group in group_by(targets, lambda target: target.address).values():
         size = min(len(group), SAMPLE_SIZE)
+        if any(target.is_auto_detected for target in group):
+            size = min(size, affordable_size)
         sample += (group[i * len(group) // size] for i in range(size))
     return sample
 

@@ -116,6 +116,15 @@ async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     assert server.waited_s < 2.5
 
 
+@pytest.mark.parametrize(("timeout_s", "sample_size"), [(1, 1), (10, 7), (20, 13), (600, 20)])
+async def test_sample_fits_the_request_budget_of_a_short_timeout(
+    autojump_clock: MockClock, timeout_s: float, sample_size: int
+) -> None:
+    async with drained_server(60) as server:
+        assert (await server.clear(timeout_s)).sentences == ("cleared",)
+    assert len(server.requested_pages) == sample_size
+
+
 @pytest.mark.parametrize(("broken_count", "sample_count"), [(2, 1), (3, 2)])
 async def test_another_sample_follows_if_more_than_a_tenth_failed(
     autojump_clock: MockClock, broken_count: int, sample_count: int
