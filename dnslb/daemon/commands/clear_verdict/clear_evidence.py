@@ -7,6 +7,7 @@ the rest are checked once the drain has ended (`clear_wait`).
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -16,7 +17,7 @@ from dnslb.api.text import join_limited, plural
 from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.daemon.commands.routes.server_comparison import is_failing
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
+from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, is_website_check
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.names import parse_qualified_name, plain_name
@@ -243,7 +244,7 @@ class ClearEvidence:
             if own_votes.get(monitor, UNKNOWN) == UNKNOWN and monitor.interval_s > FRESH_INTERVAL_S
         }
         hang_s = max(map(_hang_detection_s, unchecked), default=0.0) if awaits_hangs else 0.0
-        wait_s = min(VOTES_WAIT_S + hang_s, self._limit_s / 2)
+        wait_s = min(_turns_s(unchecked) + VOTES_WAIT_S + hang_s, self._limit_s / 2)
         if failed:
             # Other members check only once they learn of the failure, and need as long as we did.
             wait_s = max(wait_s, VOTES_WAIT_S + self._clock.now().mono - since_mono)
@@ -267,6 +268,12 @@ class ClearEvidence:
                     f"{plural(len(targets), 'sampled name')} ({join_limited(failed_names, 2)})"
                 )
         return clauses
+
+
+def _turns_s(monitors: Iterable[Monitor]) -> float:
+    """Return how long the last of these checks waits for the request budget of its address."""
+    counts = Counter(monitor.host for monitor in monitors if is_website_check(monitor))
+    return (max(counts.values(), default=1) - 1) / WEBSITE_REQUESTS_PER_S
 
 
 def _hang_detection_s(monitor: Monitor) -> float:

@@ -14,7 +14,12 @@ from trio.testing import MockClock
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, RespondToCommand
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks import (
+    WEBSITE_REQUESTS_PER_S,
+    AutoCheck,
+    expand_check,
+    template_endpoint,
+)
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
 from dnslb.model.votes.health import DOWN, UP, Report
@@ -24,23 +29,30 @@ from dnslb.sources.prober.result import RETRY_RESULT, CheckResult
 from tests.daemon.commands.deploy_rig import no_routes
 from tests.doubles.operations import ep, make_lb_view, make_status
 from tests.fake_clock import FakeClock
-from tests.sources.prober.hosting_sim import BAD_GATEWAY, A
+from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, B
 from tests.sources.prober.prober_harness import NO_RESPONSE, REFUSED_RESULT, ProberHarness
 
 PORT = Monitor("tcp", A, 80)
 
 
+def website_checks(names: Iterable[str], address: str) -> list[Monitor]:
+    servers = (template_endpoint(name, address, interval_s=2560.0) for name in names)
+    # With this status, the checks have no body pattern, and so load no CA certificates.
+    return [expand_check(server, AutoCheck("http", 80, 404))[0].monitor for server in servers]
+
+
 class DrainedServer(ProberHarness):
-    """A drained server, whose status follows the prober's reports after ``vote_delay_s``."""
+    """A drained server, whose status follows the prober's reports after ``vote_delay_s``.
+
+    Its names also have a healthy server, without which it could not have been drained.
+    """
 
     prober: Prober
 
     def __init__(self, name_count: int) -> None:
         self.names = [f"s{number:03}.example.org" for number in range(name_count)]
-        servers = (template_endpoint(name, A, interval_s=2560.0) for name in self.names)
-        # With this status, the checks have no body pattern, and so load no CA certificates.
-        self.pages = [expand_check(s, AutoCheck("http", 80, 404))[0].monitor for s in servers]
-        super().__init__(PORT, *self.pages)
+        self.pages = website_checks(self.names, A)
+        super().__init__(PORT, *self.pages, *website_checks(self.names, B))
         self.check_duration_s = 0.005
         self.vote_delay_s = 0.0
         self.is_remote_agent = False
@@ -54,7 +66,7 @@ class DrainedServer(ProberHarness):
         await super().deliver(report)
         lb_views = {}
         overrides = {}
-        for name, page, vote in zip(self.names, self.pages, report.votes[1:], strict=True):
+        for name, page, vote in zip(self.names, self.pages, self._votes_in(report), strict=True):
             drain = Override(name, A, "drain", "deployment", "kim", 0.0, match="address")
             overrides[drain.key] = drain
             view = ep(
@@ -70,12 +82,15 @@ class DrainedServer(ProberHarness):
         operator = OperatorState(overrides)
         self._status.set(replace(self._status.value, loadbalancers=lb_views, operator=operator))
 
+    def _votes_in(self, report: Report) -> bytes:
+        return report.votes[1 : 1 + len(self.pages)]
+
     def fail(self, monitors: Iterable[Monitor], result: CheckResult | None = BAD_GATEWAY) -> None:
         self.results_by_monitor = dict.fromkeys(monitors, result)
 
     @property
     def requested_pages(self) -> list[Monitor]:
-        return [monitor for _, monitor in self.check_starts if monitor != PORT]
+        return [monitor for _, monitor in self.check_starts if monitor in self.pages]
 
     async def _check(self, monitors: Sequence[Monitor], since_mono: float) -> dict[Monitor, int]:
         if self.is_remote_agent:
@@ -88,7 +103,7 @@ class DrainedServer(ProberHarness):
 
         def accept(event: CommandReceived) -> None:
             self.waited_s = trio.current_time() - began_at
-            self.up_count_at_clear = self.last_report.votes[1:].count(UP)
+            self.up_count_at_clear = self._votes_in(self.last_report).count(UP)
             operations.deliver_reply(RespondToCommand(event.ticket, True, "cleared"))
 
         unused = [pytest.fail] * 4
@@ -102,7 +117,7 @@ class DrainedServer(ProberHarness):
 async def drained_server(name_count: int) -> AsyncIterator[DrainedServer]:
     server = DrainedServer(name_count)
     async with server.run_prober() as server.prober:
-        await trio.sleep(name_count / 10 + 4.5)
+        await trio.sleep(name_count / WEBSITE_REQUESTS_PER_S + 4.5)
         server.check_starts.clear()
         yield server
 
@@ -113,7 +128,7 @@ async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     async with drained_server(60) as server:
         assert (await server.clear()).sentences == ("cleared",)
     assert server.requested_pages == server.pages[::3]
-    assert server.waited_s < 2.5
+    assert server.waited_s < 20 / WEBSITE_REQUESTS_PER_S
 
 
 @pytest.mark.parametrize(("timeout_s", "sample_size"), [(1, 1), (10, 7), (20, 13), (600, 20)])
@@ -131,7 +146,7 @@ async def test_another_sample_follows_if_more_than_a_tenth_failed(
 ) -> None:
     async with drained_server(60) as server:
         server.fail(server.pages[::15][:broken_count])
-        assert (await server.clear()).sentences == ("cleared",)
+        assert (await server.clear(60.0)).sentences == ("cleared",)
     assert len(set(server.requested_pages)) == 20 * sample_count
     assert server.up_count_at_clear == 60 - broken_count
 
@@ -183,7 +198,7 @@ async def test_stopped_server_is_cleared_at_once(autojump_clock: MockClock) -> N
 @pytest.mark.parametrize(
     ("result", "problem"),
     [
-        (BAD_GATEWAY, "failed its checks in 20 of 20 sampled names"),
+        (BAD_GATEWAY, "failed its checks in 3 of 3 sampled names"),
         (NO_RESPONSE, "its checks did not finish within 4 s"),
     ],
 )
@@ -238,7 +253,7 @@ async def test_wait_outlasts_a_hanging_check_of_a_standalone_agent(
     assert server.up_count_at_clear == 0
 
 
-@pytest.mark.parametrize(("wait", "waited_s"), [(False, 5), (True, 15)])
+@pytest.mark.parametrize(("wait", "waited_s"), [(False, 7.4), (True, 17.4)])
 async def test_only_clear_with_wait_gives_standalone_agents_the_time_for_a_hang(
     autojump_clock: MockClock, wait: bool, waited_s: float
 ) -> None:
