@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
@@ -71,6 +71,8 @@ class DeployRig:
         """The label of each site that fails, with the address."""
         self.hung: set[tuple[str, str]] = set()
         """The same for those on which the leader's one-off checks time out."""
+        self.rejecting: set[tuple[str, str]] = set()
+        """The same for those whose responses may be a limiter's, and therefore decide no vote."""
         self.queued: set[str] = set()
         """The names whose first checks are still queued at most agents, as after a restart."""
         self.check_duration_s = 0.01
@@ -95,6 +97,7 @@ class DeployRig:
             self._clock,
             post_event=self._submit,
             check_endpoints=self._check,
+            find_rejected=self._find_rejected,
             query_name_servers=self._query,
             refresh_zone=pytest.fail,
             forecast=pytest.fail,
@@ -170,10 +173,15 @@ class DeployRig:
 
     async def _check(self, monitors: Sequence[Monitor], since_mono: float) -> dict[Monitor, int]:
         await trio.sleep(self.check_duration_s * len(monitors))
+        if self._find_rejected(monitors):
+            await trio.sleep(30)
         votes = {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
         self._votes |= votes
         self.report()
         return votes
+
+    def _find_rejected(self, monitors: Iterable[Monitor]) -> set[Monitor]:
+        return {m for m in monitors if (m.path[1:], m.host) in self.rejecting}
 
     async def _run_check(self, monitor: Monitor, names: Collection[str]) -> tuple[bool | None, str]:
         await trio.sleep(self.check_duration_s)

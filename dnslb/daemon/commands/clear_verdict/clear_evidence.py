@@ -44,6 +44,8 @@ CheckMonitors = Callable[[Sequence[Monitor], float], Awaitable[Mapping[Monitor, 
 
 The votes rest on checks that started after the given monotonic time.
 """
+FindRejected = Callable[[Iterable[Monitor]], set[Monitor]]
+"""Returns the monitors whose 403, 429 or 503 this instance does not count as a failure yet."""
 
 
 class _Target(NamedTuple):

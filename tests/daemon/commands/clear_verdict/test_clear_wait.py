@@ -98,6 +98,18 @@ async def test_unchecked_names_are_counted_and_do_not_fail_the_clear(
     assert reply.sentences[-2] == "--timeout left no time to check 2 names"
 
 
+async def test_website_that_rejects_its_checks_until_the_timeout_fails_the_clear(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(clear_evidence, "SAMPLE_SIZE", 1)
+    async with leader(site("blog"), site("shop")) as rig:
+        await rig.run("drain", "web1", wait=False)
+        rig.rejecting.add(("shop", WEB1))
+        reply = await rig.run("clear", "web1", 15.0)
+    assert not reply.ok
+    assert "fail in shop.example.org with HTTP 403, 429 or 503" in reply.sentences[-1]
+
+
 @pytest.mark.parametrize("new_name", ["web1", "app1"])
 async def test_address_stays_drained_if_one_of_its_two_checks_fails(
     autojump_clock: MockClock, new_name: str
