@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from urllib.parse import parse_qs, urlsplit
@@ -32,11 +33,21 @@ def loopback_warnings(config: Config, member_addresses: Iterable[str]) -> Iterat
     if len(hosts) == 1 or all(map(is_loopback, hosts)):
         return
     for label, host, effect in dict.fromkeys(_settings(config)):
-        if is_loopback(host) or host.endswith(".localhost"):
+        if _reaches_own_host(host):
             yield (
                 f"Warning: {label} points to {host}, so {effect}. Unless each such host runs "
                 "that service, use an address that all of them can reach."
             )
+
+
+def _reaches_own_host(host: str) -> bool:
+    """Return whether a host usually means the sender's own, even if that is not guaranteed."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return is_loopback(host) or host.endswith(".localhost") or host == "localhost.localdomain"
+    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
+    return (mapped or address).is_loopback or address.is_unspecified
 
 
 def _settings(config: Config) -> Iterator[_Setting]:
@@ -85,7 +96,7 @@ def _loopback_checks(config: Config) -> Iterator[_Setting]:
     """Yield one setting for all the load balancers whose checks go to a loopback address."""
     names_by_host: dict[str, set[str]] = {}
     for lb in config.lbs_and_templates:
-        for host in filter(is_loopback, (e.monitor.host for e in lb.configured_endpoints)):
+        for host in filter(_reaches_own_host, (e.monitor.host for e in lb.configured_endpoints)):
             names_by_host.setdefault(host, set()).add(lb.name)
     for host, names in names_by_host.items():
         label = f"a health check of {join_limited(sorted(names), _NAMES_SHOWN_MAX)}"
@@ -95,7 +106,7 @@ def _loopback_checks(config: Config) -> Iterator[_Setting]:
 def _receiver_host(url: Secret) -> str:
     """Return the server of a receiver. A mail URL may name it in the option ``smtp``."""
     text = url.reveal().strip()
-    smtp_hosts = parse_qs(text.partition("?")[2]).get("smtp", [text])
+    smtp_hosts = parse_qs(text.partition("?")[2].lower()).get("smtp", [text])
     return _host_of(smtp_hosts[-1])
 
 

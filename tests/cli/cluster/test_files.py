@@ -602,6 +602,12 @@ REMOTE_PROVIDER = POWERDNS_CONFIG + 'powerdns-url = "https://192.0.2.53"\n'
             '[notify]\ncommand = "/bin/cat"\nmanual-url = "http://localhost/docs"',
             "manual-url points to localhost",
         ),
+        ('[notify]\nto = ["json://0.0.0.0/s3cret"]', "receiver 1 (json) points to 0.0.0.0"),
+        ('[notify]\nwebhook = "https://[::ffff:7f00:1]/"', "webhook points to ::ffff:7f00:1"),
+        (
+            '[notify]\nto = ["mailtos://a:s3cret@example.org?SMTP=localhost.localdomain"]',
+            "receiver 1 (mail) points to localhost.localdomain",
+        ),
         ('[notify]\nheartbeat = "http://[::1]/s3cret"', "heartbeat points to ::1"),
         (
             '"api.example.org" = [{ address = "192.0.2.1", monitor = "tcp://127.0.0.1:81" }]',
