@@ -42,7 +42,7 @@ class _Version(NamedTuple):
 
 
 class _Receipt(NamedTuple):
-    """What one receiver has accepted from this follower about one incident."""
+    """Records the last copy about one incident that a receiver has accepted."""
 
     page: Notification
     is_resolved: bool = False

@@ -33,7 +33,7 @@ INTAKE_S_MAX = 140.0
 
 
 class Intake:
-    """What one incident takes in at the time ``now``."""
+    """Decides which problems may join one incident at the time ``now``."""
 
     def __init__(self, group: AlertGroup, now: Now) -> None:
         self._group = group

@@ -1,6 +1,6 @@
 """Remembers across restarts the status code that each website usually returns.
 
-Without this, a limiter's 429 or 403 after a restart could not be told from a website that has
+Without this, a limiter's 429 or 403 after a restart would look like that of a website that has
 always returned it, and a failed server would return to DNS; see `scheduling.websites`.
 
 The codes are in ``STATE-DIR/usual-statuses.json``. They are stored by URL, so they also carry over
