@@ -246,6 +246,54 @@ def test_rejection_does_not_pass_after_a_restart(status):
     assert restarted_sim.reported(sim.pages) == {DOWN}
 
 
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize("failure", [502, 503, HANG])
+@pytest.mark.parametrize("status", [403, 429])
+def test_rejection_does_not_end_the_failure_of_a_website_that_has_never_worked(
+    status, failure, is_restarted
+):
+    """The server was broken when it was added, or when this agent first started."""
+    usual_statuses = {}
+    sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    sim.status_by_host = {A: failure, B: 404}
+    assert sim.run(60).reported(sim.pages) == {DOWN}
+    if is_restarted:
+        sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    sim.status_by_host = {A: status, B: 404}
+    assert UP not in sim.run(300).ever_reported(sim.pages)
+    assert sim.reported(sim.pages) == {DOWN}
+    (reason,) = sim.reasons(sim.pages)
+    assert "exempt the agents" in str(reason)
+    sim.status_by_host[A] = 404
+    assert sim.run(40).reported(sim.pages) == {UP}
+
+
+@pytest.mark.parametrize("status", [403, 429])
+def test_rejection_does_not_end_an_outage_that_preceded_the_agent(status):
+    sim = GuardedSim(1, check=API)
+    sim.status_by_host = {A: 502, B: 502}
+    sim.run(60).status_by_host = {A: status, B: status}
+    assert UP not in sim.run(300).ever_reported(sim.pages + sim.other_pages)
+
+
+@pytest.mark.parametrize("status", [403, 429])
+def test_repaired_new_server_passes_with_the_usual_status_of_the_other_servers(status):
+    sim = GuardedSim(1, check=API)
+    sim.status_by_host = {A: 502, B: status}
+    sim.run(60).status_by_host[A] = status
+    assert sim.run(12).reported(sim.pages) == {UP}
+
+
+def test_server_that_starts_after_the_agent_may_always_return_429():
+    sim = GuardedSim(1)
+    sim.fail([sim.port, *sim.pages], CheckResult(False, REFUSED))
+    sim.accepts_connections = False
+    sim.run(60).faults = {}
+    sim.accepts_connections = True
+    sim.status_by_host[A] = 429
+    assert sim.run(60).reported(sim.pages) == {UP}
+
+
 def test_ban_that_detection_provokes_is_not_taken_for_the_detected_status():
     usual_statuses = {}
     detection = GuardedSim(1, check=None, usual_statuses=usual_statuses)

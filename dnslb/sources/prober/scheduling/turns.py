@@ -85,6 +85,10 @@ class Turns:
                 probe.website = website or Website(key, address.budget, self._usual_statuses)
                 self._websites_by_key[key] = probe.website
         self._probes_by_url = dict(group_by(website_probes, lambda p: url_on_any_server(p.monitor)))
+        for url_probes in self._probes_by_url.values():
+            websites = [probe.website for probe in url_probes if probe.website is not None]
+            for website in websites:
+                website.on_all_addresses = websites
 
     # -------------------------------------------------------------------------------- turns
 

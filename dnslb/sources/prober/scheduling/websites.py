@@ -10,7 +10,7 @@ rules that fits applies:
 | the rejection                                                     | result                       |
 |-------------------------------------------------------------------|------------------------------|
 | is a 403 or 503, and no limiter with that status is confirmed     | failure                      |
-| passes the check, and the website has never given another status  | pass, as on a Vault standby  |
+| passes the check, and the website has never responded otherwise   | pass, as on a Vault standby  |
 | comes from a website that is down, or works on another server     | failure                      |
 | any other                                                         | unknown, which is a warning  |
 
@@ -18,6 +18,8 @@ A status that is listed in ``expect`` is an ordinary pass.
 
 These details complete the table:
 
+- An error or a hang counts as another response. A website that has only ever failed on an address
+  is expected to return what it usually does on the other addresses.
 - `PATIENCE_S` counts from the website's first rejection, or from that of its address if the address
   has rejected everything since.
 - A 403 that has counted as a failure confirms no limiter when it ends. It starts no quiet period
@@ -29,7 +31,7 @@ These details complete the table:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Protocol
@@ -42,6 +44,8 @@ from dnslb.sources.prober.scheduling.request_budget import PATIENCE_S, RequestBu
 from dnslb.sources.prober.scheduling.vote import Vote
 
 _ADVICE = "if that is a rate limit or a ban, exempt the agents from it"
+_NEVER_WORKED = -1
+"""The stored usual status of a website that has only failed, after accepting the connection."""
 _CLOCK_MARGIN_S = 0.01
 """A check that is timed for the end of `PATIENCE_S` may start slightly early."""
 
@@ -61,6 +65,8 @@ class Website:
     key: str
     budget: RequestBudget
     _usual_statuses: StatusMemory = field(repr=False)
+    on_all_addresses: Sequence[Website] = field(default=(), repr=False)
+    """The same URL on each address, including this one."""
     rejected_since: float = math.inf
     """Since when every response has been a rejection."""
     _patience_ends_at: float = math.inf
@@ -74,8 +80,12 @@ class Website:
 
     @property
     def _usual_status(self) -> int:
-        """The latest status below 500 that was the website's own; 0 if there has been none."""
+        """The latest status below 500 that was the website's own, or else `_NEVER_WORKED` or 0."""
         return self._usual_statuses.get(self.key, 0)
+
+    def _is_usual(self, status: int) -> bool:
+        websites = self.on_all_addresses if self._usual_status == _NEVER_WORKED else (self,)
+        return any(website._usual_status == status for website in websites)
 
     def is_rejection(self, vote: Vote, result: CheckResult, *, is_hurried: bool) -> bool:
         """Return whether a limiter may have given ``result``.
@@ -89,7 +99,7 @@ class Website:
             return False
         if not result.healthy:
             return True
-        if status == self._usual_status or not is_page_check(vote.monitor):
+        if self._is_usual(status) or not is_page_check(vote.monitor):
             return False
         # Detection has chosen a check that accepts 403, so the website may always have returned it.
         return status == HTTPStatus.TOO_MANY_REQUESTS or bool(self._usual_status)
@@ -112,6 +122,11 @@ class Website:
             self.budget.confirm_limiter(self._rejected_status, self.rejected_since, now)
         self.rejected_since = math.inf
         self._is_own_failure = False
+
+    def record_failure(self) -> None:
+        """Record a failure after the connection was accepted, so that no rejection can end it."""
+        if not self._usual_status:
+            self._usual_statuses[self.key] = _NEVER_WORKED
 
     def record_rejection(self, result: CheckResult, now: float) -> None:
         status = self._rejected_status = result.http_status
@@ -152,6 +167,8 @@ class Website:
         is_confirmed = self.budget.limiter_status(now) == status and not self._is_own_failure
         if not is_confirmed and status != HTTPStatus.TOO_MANY_REQUESTS:
             self._is_own_failure = True
+            if result.healthy and self._usual_status == _NEVER_WORKED:
+                return failed(f"HTTP {status}, with which the website has never passed; {_ADVICE}")
             if result.healthy:
                 return failed(f"HTTP {status} instead of {self._usual_status}; {_ADVICE}")
             if status == HTTPStatus.FORBIDDEN:
