@@ -18,8 +18,9 @@ from dnslb.model.balancers.auto_checks import checks_before_detection, template_
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.one_off_budget import OneOffBudget
 from tests.cli.init.sample_data import BIND_ZONE_LOCATION
-from tests.scorecard.limiters import LIMITERS
+from tests.scorecard.limiters import LIMITERS, Ban, TokenBucket
 from tests.sources.prober.guarded_sim import result_of
 
 ADDRESS = "192.0.2.1"
@@ -32,13 +33,17 @@ class Server:
     def __init__(self):
         self.limiter = None
         self.status_by_name = {}
+        self.own_statuses = []
+        """The names that are requested first always return these."""
         self.request_times = []
 
     async def respond(self, name):
         now = trio.current_time()
         self.request_times.append(now)
         is_admitted = self.limiter is None or self.limiter.admits(now)
-        await trio.sleep(0.01)
+        if self.own_statuses and name not in self.status_by_name:
+            self.status_by_name[name] = self.own_statuses.pop()
+        await trio.sleep(0.01 + len(self.request_times) * 1e-6)  # Responses keep their order.
         return self.status_by_name.get(name, 200) if is_admitted else self.limiter.status
 
     async def check_once(self, monitor, context):
@@ -74,6 +79,11 @@ def load_balancers():
     return [LoadBalancer(name, checks.checks, visits=checks) for name, checks in check_sets.items()]
 
 
+def surveyed_names():
+    location = replace(BIND_ZONE_LOCATION, zone="example.org")
+    return [SurveyedName(name, location, ExistingRecords((ADDRESS,)), 0) for name in NAMES[:8]]
+
+
 async def test_check_is_not_paced_without_a_rejection(server, autojump_clock):
     summary = await check_endpoints_once(load_balancers())
     assert (summary.n_up, summary.notices) == (len(NAMES), ())
@@ -101,15 +111,73 @@ async def test_check_still_reports_websites_that_return_503(server, autojump_clo
     summary = await check_endpoints_once(load_balancers())
     assert {failure.name for failure in summary.failures} == set(NAMES[:failed_count])
     assert (summary.n_run, summary.notices) == (len(NAMES), ())
-    assert trio.current_time() < 6
+    assert trio.current_time() < 7
+
+
+@pytest.mark.parametrize("own_count", [1, 2, 3, 4, 8])
+@pytest.mark.parametrize(
+    "new_limiter",
+    [
+        pytest.param(lambda: Ban(403, requests_max=30, window_s=10, pause_s=10), id="ban"),
+        pytest.param(lambda: TokenBucket(503, requests_per_s=5, burst=30), id="bucket"),
+    ],
+)
+async def test_check_reports_a_limiter_whose_status_some_websites_return_too(
+    server, autojump_clock, new_limiter, own_count
+):
+    server.limiter = new_limiter()
+    server.own_statuses = [server.limiter.status] * own_count
+    summary = await check_endpoints_once(load_balancers())
+    assert summary.failures == ()
+    (notice,) = summary.notices
+    assert f"{ADDRESS} seems to have a rate limit" in notice.sentence
+
+
+async def test_ban_is_noticed_after_many_responses_with_its_status(autojump_clock):
+    budget = OneOffBudget(trio.CapacityLimiter(1))
+    banned_until = 0
+
+    async def send(status):
+        async def request(pace):
+            await pace()
+            return 403 if trio.current_time() < banned_until else status
+
+        return await budget.send(ADDRESS, request, int)
+
+    assert [await send(status) for status in (200, *[403] * 40)] == [200, *[403] * 40]
+    assert not budget.limiter_status(ADDRESS)
+    assert trio.current_time() < 12, "only a few of them are repeated"
+    banned_until = trio.current_time() + 10
+    assert await send(200) == 200
+    assert budget.limiter_status(ADDRESS) == 403
+
+
+async def test_check_reports_an_address_that_returns_only_429(server, autojump_clock):
+    server.status_by_name = dict.fromkeys(NAMES, 429)
+    summary = await check_endpoints_once(load_balancers())
+    assert (summary.n_up, summary.failures) == (0, ())
+    (notice,) = summary.notices
+    assert "HTTP 429" in notice.sentence
+
+
+async def test_check_passes_a_single_website_that_returns_429(server, autojump_clock):
+    server.status_by_name = {NAMES[0]: 429}
+    summary = await check_endpoints_once(load_balancers()[:1])
+    assert (summary.n_up, summary.notices) == (1, ())
+
+
+async def test_init_waits_for_the_end_of_an_earlier_ban(server, autojump_clock):
+    """The operator has just run ``dnslb check``."""
+    server.limiter = LIMITERS["ban"]()
+    assert [server.limiter.admits(0) for _ in range(3)] == [True, True, False]
+    surveys = await probe_names(surveyed_names())
+    assert {survey.web.auto_check.status for survey in surveys} == {200}
 
 
 @pytest.mark.parametrize("limiter_name", LIMITERS)
 async def test_init_detects_every_website_behind_a_limiter(server, autojump_clock, limiter_name):
     server.limiter = LIMITERS[limiter_name]()
-    location = replace(BIND_ZONE_LOCATION, zone="example.org")
-    sites = [SurveyedName(name, location, ExistingRecords((ADDRESS,)), 0) for name in NAMES[:8]]
-    surveys = await probe_names(sites)
+    surveys = await probe_names(surveyed_names())
     for survey in surveys:
         assert (survey.web.auto_check.protocol, survey.web.auto_check.status) == ("https", 200)
         assert findings_of(survey)[0].level == ""

@@ -8,6 +8,13 @@ request: the rejected request is repeated after a pause, and then one that was a
 | gets another status |                     | a limiter: the address gets the agents' rate         |
 | gets the same       | is now rejected too | a ban: the same, after `QUIET_S` without any request |
 | gets the same       | is still admitted   | the website's own response                           |
+
+Hundreds of websites may return such a status by themselves. Until a limiter is confirmed, only the
+first, second, fourth, eighth and so on are therefore repeated. The others need only the second
+step, which one admitted request settles for all that were rejected before it.
+
+If the address has rejected several requests and admitted none, an earlier command may have caused a
+ban, and the repeat follows `QUIET_S`. A 429 that outlasts this is still taken for a limiter's.
 """
 
 from __future__ import annotations
@@ -16,20 +23,25 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
+from http import HTTPStatus
+from typing import Any, Generic, TypeVar
 
 import trio
 
 from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.web.http import Pace, unpaced
-from dnslb.sources.prober.scheduling.request_budget import PAUSE_S, QUIET_S
+from dnslb.sources.prober.scheduling.request_budget import PAUSE_S, QUIET_AFTER_COUNT, QUIET_S
 
 REJECTION_STATUSES = (403, 429, 503)
-TESTS_MAX = 3
-"""After this many tests of a status have found no limiter, it is taken for the websites' own."""
 
 T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class _Request(Generic[T]):
+    send: Callable[[Pace], Awaitable[T]]
+    status_of: Callable[[T], int]
 
 
 @dataclass(slots=True)
@@ -39,9 +51,11 @@ class _Address:
     next_turn_at: float = -math.inf
     limiter_status: int = 0
     has_had_quiet: bool = False
-    repeat_admitted: Callable[[], Awaitable[int]] | None = None
-    """Repeats the latest request that was admitted, and returns its status code."""
-    failed_test_counts: Counter[int] = field(default_factory=Counter)
+    admitted_request: _Request[Any] | None = None
+    """The latest request that was admitted."""
+    admitted_at: float = -math.inf
+    """When a repeat of ``admitted_request`` last started that was admitted too."""
+    rejection_counts: Counter[int] = field(default_factory=Counter)
 
     async def take_turn(self) -> None:
         turn_at = max(mono_s(), self.next_turn_at)
@@ -50,6 +64,12 @@ class _Address:
 
     def pause(self, duration_s: float) -> None:
         self.next_turn_at = max(self.next_turn_at, mono_s() + duration_s)
+
+    def rejects_everything(self, status: int) -> bool:
+        """Return whether a ban may have begun before the first request. None returns 503."""
+        is_repeated = self.rejection_counts[status] >= QUIET_AFTER_COUNT
+        is_ban_status = status != HTTPStatus.SERVICE_UNAVAILABLE
+        return is_repeated and is_ban_status and self.admitted_request is None
 
 
 class OneOffBudget:
@@ -71,77 +91,101 @@ class OneOffBudget:
         self._addresses[host].limiter_status = status
 
     async def send(
-        self, host: str, request: Callable[[Pace], Awaitable[T]], status_of: Callable[[T], int]
+        self, host: str, send: Callable[[Pace], Awaitable[T]], status_of: Callable[[T], int]
     ) -> T | None:
-        """Return the last response to ``request``; None if it was left out.
+        """Return the last response to the request that ``send`` makes; None if it was left out.
 
-        ``request`` must await its argument before each HTTP request, and may be called again later.
+        ``send`` must await its argument before each HTTP request, and may be called again later.
         ``status_of`` returns the status code of a response, or 0 to have it accepted as it is.
         """
         address = self._addresses[host]
-
-        async def repeat() -> int:
-            return status_of(await self._send_in_turn(address, request))
-
+        request = _Request(send, status_of)
         response = await self._send_once(address, request)
         if response is None:
             return None
         status = status_of(response)
         if status not in REJECTION_STATUSES:
-            if 0 < status < 500:
-                address.repeat_admitted = repeat
+            if 0 < status < HTTPStatus.INTERNAL_SERVER_ERROR:
+                address.admitted_request = request
             return response
+        rejected_at = mono_s()
+        address.rejection_counts[status] += 1
+        is_repeated = address.rejection_counts[status].bit_count() == 1
+        if not is_repeated:
+            async with address.lock:
+                pass  # Queue again behind later rejections, whose tests may confirm a limiter.
         async with address.lock:
-            if address.failed_test_counts[status] >= TESTS_MAX:
+            if is_repeated or address.limiter_status:
+                return await self._test(address, request, response)
+            is_cleared = address.admitted_at > rejected_at
+            if is_cleared or not self._has_time(address):
                 return response
-            return await self._test(address, request, status_of, response)
+            if await self._is_banned(address, status):
+                return await self._wait_out_ban(address, request, response)
+            return response
 
-    async def _send_once(
-        self, address: _Address, request: Callable[[Pace], Awaitable[T]]
-    ) -> T | None:
+    async def _send_once(self, address: _Address, request: _Request[T]) -> T | None:
         while not address.limiter_status:
             async with self._slots:
                 if not (address.lock.locked() or address.limiter_status):
-                    return await request(unpaced)
+                    return await request.send(unpaced)
             async with address.lock:
                 pass  # Wait for the test, without the slot that other addresses need.
         async with address.lock:
             return await self._send_in_turn(address, request) if self._has_time(address) else None
 
-    async def _test(
-        self,
-        address: _Address,
-        request: Callable[[Pace], Awaitable[T]],
-        status_of: Callable[[T], int],
-        rejection: T,
-    ) -> T:
+    async def _test(self, address: _Address, request: _Request[T], rejection: T) -> T:
         """Find out whether a limiter has rejected ``request``, and return its latest response."""
-        status = status_of(rejection)
+        status = request.status_of(rejection)
         if not address.limiter_status:
             address.pause(PAUSE_S)
+        response = await self._repeat(address, request, rejection)
+        if request.status_of(response) != status or not self._has_time(address):
+            return response
+        if address.rejects_everything(status):
+            if status == HTTPStatus.TOO_MANY_REQUESTS:
+                address.limiter_status = status
+        elif not await self._is_banned(address, status):
+            return response
+        return await self._wait_out_ban(address, request, response)
+
+    async def _is_banned(self, address: _Address, status: int) -> bool:
+        """Return whether the admitted request now gets ``status`` too, which confirms a limiter."""
+        request = address.admitted_request
+        if request is None:
+            return False
+        started_at = mono_s()
+        # Without a limiter, this reserves no turn, which would slow the whole command down.
+        await trio.sleep_until(max(started_at, address.next_turn_at))
+        async with self._slots:
+            response = await request.send(address.take_turn if address.limiter_status else unpaced)
+        if request.status_of(response) != status:
+            address.admitted_at = started_at
+            return False
+        address.limiter_status = status
+        return True
+
+    async def _wait_out_ban(self, address: _Address, request: _Request[T], rejection: T) -> T:
+        if address.has_had_quiet:
+            return rejection  # The ban outlasts any command.
+        address.has_had_quiet = True
+        address.pause(QUIET_S)
+        return await self._repeat(address, request, rejection)
+
+    async def _repeat(self, address: _Address, request: _Request[T], rejection: T) -> T:
+        """Return the new response if there is time for one. Another status confirms a limiter."""
         if not self._has_time(address):
             return rejection
         response = await self._send_in_turn(address, request)
-        if status_of(response) != status:
-            if status_of(response):
-                address.limiter_status = status
-            return response
-        if address.repeat_admitted is None or await address.repeat_admitted() != status:
-            address.failed_test_counts[status] += 1
-            return response
-        address.limiter_status = status
-        if address.has_had_quiet:
-            address.failed_test_counts[status] += 1  # The ban outlasts any command.
-            return response
-        address.has_had_quiet = True
-        address.pause(QUIET_S)
-        return await self._send_in_turn(address, request) if self._has_time(address) else response
+        if request.status_of(response) not in (0, request.status_of(rejection)):
+            address.limiter_status = request.status_of(rejection)
+        return response
 
     def _has_time(self, address: _Address) -> bool:
         return address.next_turn_at < self._deadline
 
-    async def _send_in_turn(self, address: _Address, request: Callable[[Pace], Awaitable[T]]) -> T:
+    async def _send_in_turn(self, address: _Address, request: _Request[T]) -> T:
         # This wait must not count towards the request's timeout.
         await trio.sleep_until(max(mono_s(), address.next_turn_at))
         async with self._slots:
-            return await request(address.take_turn)
+            return await request.send(address.take_turn)
