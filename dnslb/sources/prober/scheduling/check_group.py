@@ -85,15 +85,15 @@ class CheckGroup:
             self.mark(failed_page)
         return self.outage.presume_failures(now)
 
-    def record_first_result(self, page: Probe) -> None:
-        """Count a page whose vote has become known, and notice the end of an outage at a start."""
-        if page.vote.value == UP:
+    def record_first_result(self, probe: Probe) -> None:
+        """Count a check whose vote has become known, and notice the end of an outage at a start."""
+        if probe.vote.value == UP:
             if self._first_failure_count >= SWEEP_STOP_COUNT:
                 self._start_recovery_sweep()
             self._first_failure_count = 0
-            self._first_pass_at = max(self._first_pass_at, page.check.started_at)
-        elif page.check.started_at < self._first_pass_at:
-            self.recovery_sweep[page] = None  # Its request may be left over from an outage.
+            self._first_pass_at = max(self._first_pass_at, probe.check.started_at)
+        elif probe.check.started_at < self._first_pass_at:
+            self.recovery_sweep[probe] = None  # Its request may be left over from an outage.
         else:
             self._first_failure_count += 1
 
