@@ -82,7 +82,8 @@ def create_volume_claim(kube_namespace: KubeNamespace, pod: str) -> None:
         pytest.param("0.7.0", marks=pytest.mark.long),
         pytest.param("0.8.0", marks=pytest.mark.long),
         pytest.param("0.9.0", marks=pytest.mark.long),
-        "0.10.0",
+        pytest.param("0.10.0", marks=pytest.mark.long),
+        "0.11.0",
     ],
 )
 def test_upgrade_from_the_previous_chart_keeps_the_workload(

@@ -56,7 +56,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     )
     (install_script,) = section_commands(INSTALL_GUIDE, "1. Install")
     # The release that the page starts from.
-    host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.10.0"))
+    host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.11.0"))
     copy_script, start_script = section_commands(INSTALL_GUIDE, "A single instance")
     host.run(copy_script)
     endpoint_list = ", ".join(f'"none://{address}:80"' for address in (IP_A, IP_B, IP_C))
@@ -88,6 +88,6 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     run_ctl(f"drain {IP_C} --reason kernel")
     wait_published(IP_A, IP_B)
     host.run(rollback_script)
-    assert host.run("readlink /opt/dnslb") == "dnslb-0.10.0\n"
+    assert host.run("readlink /opt/dnslb") == "dnslb-0.11.0\n"
     run_ctl(f"drain {IP_B} --reason kernel")
     wait_published(IP_A)

@@ -22,10 +22,7 @@ def golden_digests(release: str) -> object:
     return json.loads((DIGESTS_DIR / f"{release}.json").read_text())
 
 
-@pytest.mark.parametrize(
-    "release",
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
-)
+@pytest.mark.parametrize("release", [f"0.{minor}.0" for minor in range(1, 12)])
 def test_digests_equal_those_of_the_release(release: str) -> None:
     assert compute_digests(release) == golden_digests(release)
 

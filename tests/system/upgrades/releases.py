@@ -34,6 +34,7 @@ COMMIT_BY_RELEASE = {
     "0.8.0": "f01a70095a3e64270622291b3c636df00d19c344",
     "0.9.0": "77acd33ff629c45bcb02a9060650069acb4bb5a3",
     "0.10.0": "180fd3daecc30ffffa4a0c4b50e2f0565249a7ac",
+    "0.11.0": "f06b72080580086518ea5465af34010d1391bd2a",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
