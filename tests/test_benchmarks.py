@@ -22,6 +22,7 @@ PROGRAMS_BY_BENCHMARK = {
     "hosting": ("named", "unbound", "nginx", "pdns_server"),
     "peers": ("named",),
     "prober": ("nginx",),
+    "requests": ("named", "unbound", "nginx"),
     "short-of-cpu": ("named", "nginx"),
 }
 
@@ -41,7 +42,7 @@ def run_command(*arguments, venv=sys.prefix):
 def measure_smallest(name):
     for program in PROGRAMS_BY_BENCHMARK.get(name, ()):
         require_program(program)
-    if name in ("clients", "hosting"):
+    if name in ("clients", "hosting", "requests"):
         require_namespaces()
     result = run_command(name, "--smallest", "--json")
     assert result.returncode == 0, result.stderr

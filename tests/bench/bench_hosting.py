@@ -143,6 +143,8 @@ class Trial:
         self._site = site
         self._program = program
         self._timeout_s = timeout_s
+        self.application_server = site.servers[2]
+        """The server whose application fails in the row `application`."""
         self._failed_server: WebServer | None = None
         self._started_at = 0.0
         self._counted_page_ids: set[str] = set()
@@ -177,6 +179,11 @@ class Trial:
         time.sleep(SETTLE_S)
         self._record(row, text)
 
+    def measure_fix(self) -> None:
+        """Record the row `fix`, which ends the failure of the row `application`."""
+        self._failed_server = None
+        self._record("fix", self._time_change(lambda: self.application_server.fail_requests(0)))
+
     def _record(self, row: str, text: str) -> None:
         page_ids = {message["id"] for message in self._site.pager.messages}
         if new_ids := page_ids - self._counted_page_ids:
@@ -198,7 +205,7 @@ class Trial:
     def _application(self) -> str:
         if isinstance(self._program, PowerDnsOnSite):
             return "not detected"
-        return self._failover(self._site.servers[2], lambda server: server.fail_requests(100))
+        return self._failover(self.application_server, lambda server: server.fail_requests(100))
 
     def _hang(self) -> str:
         if isinstance(self._program, PowerDnsOnSite):

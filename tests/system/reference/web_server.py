@@ -71,6 +71,8 @@ class WebServer:
             hosts.append(self.ipv4)
         percentiles = " ".join(f"10% {percentile};" for percentile in _PERCENTILES[:-1])
         http_block = f"""
+            log_format times $msec;
+            access_log request-times.log times;
             split_clients $request_id $percentile {{ {percentiles} * 100; }}
             server {{
                 {" ".join(f"listen {host}:80;" for host in hosts)}
@@ -118,6 +120,11 @@ class WebServer:
     def end_hang(self) -> None:
         """Respond again, as after a restart of the application. The waiting requests get 502."""
         self._hang.close()
+
+    def request_times(self) -> list[float]:
+        """Return the wall-clock time at which each request so far has ended."""
+        *complete_lines, _ = (self.directory / "request-times.log").read_text().split("\n")
+        return [float(line) for line in complete_lines]
 
     def fail_requests(self, percent: int) -> None:
         """Respond to this share of the requests with 502, and keep the connections open."""
