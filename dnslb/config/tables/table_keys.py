@@ -162,13 +162,14 @@ class CheckKeys:
         "rise",
         integer(1, 100),
         'consecutive successes before an agent votes "up" again; with the default value, the '
-        "second check runs after 50 ms",
+        "second check runs after 50 ms, or when the request budget allows",
         cname=Cname.APPLIES,
     )
     fall = LbKey(
         "fall",
         integer(1, 100),
-        'consecutive failures before an agent votes "down"; a failed check is retried after 50 ms',
+        'consecutive failures before an agent votes "down"; a failed check is retried after 50 ms, '
+        "or when the request budget allows",
         cname=Cname.APPLIES,
     )
     hold = LbKey(
