@@ -23,7 +23,7 @@ from tests.cli.init.sample_data import BIND_ZONE_LOCATION
 from tests.scorecard.limiters import LIMITERS, Ban, TokenBucket
 from tests.sources.prober.guarded_sim import result_of
 
-ADDRESS = "192.0.2.1"
+ADDRESS, OTHER_ADDRESS = "192.0.2.1", "192.0.2.2"
 NAMES = [f"s{number}.example.org" for number in range(30)]
 
 
@@ -33,6 +33,9 @@ class Server:
     def __init__(self):
         self.limiter = None
         self.status_by_name = {}
+        self.status_by_host = {}
+        """What the other addresses return, which have no limiter."""
+        self.delay_s_by_protocol = {}
         self.own_statuses = []
         """The names that are requested first always return these."""
         self.request_times = []
@@ -48,7 +51,8 @@ class Server:
 
     async def check_once(self, monitor, context):
         await context.pace()
-        status = await self.respond(monitor.host_header)
+        await trio.sleep(self.delay_s_by_protocol.get(monitor.protocol, 0))
+        status = self.status_by_host.get(monitor.host) or await self.respond(monitor.host_header)
         return result_of(monitor, status)
 
     async def send_request(self, auto_check, host, address, method, path, headers):
@@ -72,9 +76,10 @@ def server(monkeypatch):
     return server
 
 
-def load_balancers():
+def load_balancers(path="/", addresses=(ADDRESS,)):
     check_sets = {
-        name: checks_before_detection([template_endpoint(name, ADDRESS)]) for name in NAMES
+        name: checks_before_detection([template_endpoint(name, a, path) for a in addresses])
+        for name in NAMES
     }
     return [LoadBalancer(name, checks.checks, visits=checks) for name, checks in check_sets.items()]
 
@@ -152,12 +157,55 @@ async def test_ban_is_noticed_after_many_responses_with_its_status(autojump_cloc
     assert budget.limiter_status(ADDRESS) == 403
 
 
-async def test_check_reports_an_address_that_returns_only_429(server, autojump_clock):
-    server.status_by_name = dict.fromkeys(NAMES, 429)
+@pytest.mark.parametrize("status", [403, 429])
+async def test_check_does_not_pass_an_address_that_rejects_every_request(
+    server, autojump_clock, status
+):
+    server.status_by_name = dict.fromkeys(NAMES, status)
     summary = await check_endpoints_once(load_balancers())
     assert (summary.n_up, summary.failures) == (0, ())
     (notice,) = summary.notices
-    assert "HTTP 429" in notice.sentence
+    assert f"HTTP {status}" in notice.sentence
+
+
+async def test_check_still_reports_a_path_that_is_forbidden_everywhere(server, autojump_clock):
+    server.status_by_name = dict.fromkeys(NAMES, 403)
+    summary = await check_endpoints_once(load_balancers(path="/health"))
+    assert {failure.name for failure in summary.failures} == set(NAMES)
+
+
+async def test_init_learns_a_403_that_outlasts_the_quiet_period(server, autojump_clock):
+    server.status_by_name = dict.fromkeys(NAMES, 403)
+    surveys = await probe_names(surveyed_names())
+    assert {(s.web.auto_check.status, s.web.limiters) for s in surveys} == {(403, ())}
+
+
+@pytest.mark.parametrize("limiter_name", ["window", "ban"])
+async def test_check_reports_the_failures_that_it_saw_before_a_limiter_closed(
+    server, autojump_clock, limiter_name
+):
+    server.limiter = LIMITERS[limiter_name]()
+    server.status_by_name = dict.fromkeys(NAMES, 500)
+    server.delay_s_by_protocol["http"] = 0.005
+    summary = await check_endpoints_once(load_balancers())
+    assert len(summary.failures) == {"window": 20, "ban": 2}[limiter_name]
+    assert all("https 500" in failure.sentence for failure in summary.failures)
+
+
+async def test_limiter_is_not_named_after_the_error_that_preceded_its_ban(server, autojump_clock):
+    server.limiter = LIMITERS["ban"]()
+    server.status_by_name = dict.fromkeys(NAMES, 503)
+    summary = await check_endpoints_once(load_balancers())
+    (notice,) = summary.notices
+    assert "HTTP 403" in notice.sentence
+
+
+async def test_check_does_not_blame_a_server_that_it_has_skipped(server, autojump_clock):
+    server.status_by_name = dict.fromkeys(NAMES, 429)
+    server.status_by_host[OTHER_ADDRESS] = 502
+    summary = await check_endpoints_once(load_balancers(addresses=(ADDRESS, OTHER_ADDRESS)))
+    failures = {(failure.endpoint, failure.sentence) for failure in summary.failures}
+    assert failures == {(OTHER_ADDRESS, "https 502, http 502")}
 
 
 async def test_check_passes_a_single_website_that_returns_429(server, autojump_clock):

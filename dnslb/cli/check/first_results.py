@@ -32,7 +32,7 @@ class FirstResults:
         self._pacer = RequestPacer()
 
     def limiter_status(self, monitor: Monitor) -> int:
-        """Return the status code of a limiter on a website's address; 0 if none is confirmed."""
+        """Return the status code of a limiter on a website's address; 0 if it shows none."""
         return self._budget.limiter_status(monitor.host) if monitor in self._websites else 0
 
     async def run(
@@ -68,9 +68,14 @@ class FirstResults:
                 self.results[monitor] = await check_once(patient_monitor, context)
 
     def discard_rejections(self) -> None:
-        """Treat the checks that a limiter has rejected or delayed as skipped."""
+        """Treat the checks that a limiter has rejected or delayed as skipped.
+
+        A presumed ban excuses no failure of a configured path, which may really be forbidden.
+        """
         for monitor in self._websites:
             if status := self.limiter_status(monitor):
                 self.started.discard(monitor)
+                if monitor.path != "/" and self._budget.is_ban_presumed(monitor.host):
+                    continue
                 if monitor in self.results and self.results[monitor].http_status == status:
                     del self.results[monitor]

@@ -14,7 +14,8 @@ first, second, fourth, eighth and so on are therefore repeated. The others need 
 step, which one admitted request settles for all that were rejected before it.
 
 If the address has rejected several requests and admitted none, an earlier command may have caused a
-ban, and the repeat follows `QUIET_S`. A 429 that outlasts this is still taken for a limiter's.
+ban. That ban is *presumed*, and the repeat follows `QUIET_S`. A 403 that outlasts this is the
+websites' own.
 """
 
 from __future__ import annotations
@@ -50,6 +51,8 @@ class _Address:
     """Held during a test and, behind a limiter, during each request."""
     next_turn_at: float = -math.inf
     limiter_status: int = 0
+    is_ban_presumed: bool = False
+    """Whether ``limiter_status`` only stands for an address that has rejected every request."""
     has_had_quiet: bool = False
     admitted_request: _Request[Any] | None = None
     """The latest request that was admitted."""
@@ -71,6 +74,10 @@ class _Address:
         is_ban_status = status != HTTPStatus.SERVICE_UNAVAILABLE
         return is_repeated and is_ban_status and self.admitted_request is None
 
+    def confirm_limiter(self, status: int) -> None:
+        self.limiter_status = status
+        self.is_ban_presumed = False
+
 
 class OneOffBudget:
     """Sends requests, each when it has one of ``slots`` and its address may get it.
@@ -84,11 +91,14 @@ class OneOffBudget:
         self._addresses: defaultdict[str, _Address] = defaultdict(_Address)
 
     def limiter_status(self, host: str) -> int:
-        """Return the status code with which a confirmed limiter rejects requests; 0 without one."""
+        """Return the status code of a confirmed limiter or a presumed ban; 0 without one."""
         return self._addresses[host].limiter_status
 
+    def is_ban_presumed(self, host: str) -> bool:
+        return self._addresses[host].is_ban_presumed
+
     def confirm_limiter(self, host: str, status: int) -> None:
-        self._addresses[host].limiter_status = status
+        self._addresses[host].confirm_limiter(status)
 
     async def send(
         self, host: str, send: Callable[[Pace], Awaitable[T]], status_of: Callable[[T], int]
@@ -132,7 +142,10 @@ class OneOffBudget:
             async with address.lock:
                 pass  # Wait for the test, without the slot that other addresses need.
         async with address.lock:
-            return await self._send_in_turn(address, request) if self._has_time(address) else None
+            if not self._has_time(address):
+                return None
+            response: T = await self._send_in_turn(address, request)
+            return response
 
     async def _test(self, address: _Address, request: _Request[T], rejection: T) -> T:
         """Find out whether a limiter has rejected ``request``, and return its latest response."""
@@ -142,12 +155,22 @@ class OneOffBudget:
         response = await self._repeat(address, request, rejection)
         if request.status_of(response) != status or not self._has_time(address):
             return response
-        if address.rejects_everything(status):
-            if status == HTTPStatus.TOO_MANY_REQUESTS:
-                address.limiter_status = status
-        elif not await self._is_banned(address, status):
-            return response
-        return await self._wait_out_ban(address, request, response)
+        if await self._is_banned(address, status):
+            return await self._wait_out_ban(address, request, response)
+        if address.rejects_everything(status) and not address.has_had_quiet:
+            return await self._presume_ban(address, request, response)
+        return response
+
+    async def _presume_ban(self, address: _Address, request: _Request[T], rejection: T) -> T:
+        if not address.limiter_status:
+            address.limiter_status = request.status_of(rejection)
+            address.is_ban_presumed = True
+        response = await self._wait_out_ban(address, request, rejection)
+        has_outlasted_quiet = self._has_time(address) and address.is_ban_presumed
+        if has_outlasted_quiet and address.limiter_status == HTTPStatus.FORBIDDEN:
+            address.limiter_status = 0
+            address.is_ban_presumed = False
+        return response
 
     async def _is_banned(self, address: _Address, status: int) -> bool:
         """Return whether the admitted request now gets ``status`` too, which confirms a limiter."""
@@ -162,7 +185,7 @@ class OneOffBudget:
         if request.status_of(response) != status:
             address.admitted_at = started_at
             return False
-        address.limiter_status = status
+        address.confirm_limiter(status)
         return True
 
     async def _wait_out_ban(self, address: _Address, request: _Request[T], rejection: T) -> T:
@@ -177,8 +200,13 @@ class OneOffBudget:
         if not self._has_time(address):
             return rejection
         response = await self._send_in_turn(address, request)
-        if request.status_of(response) not in (0, request.status_of(rejection)):
-            address.limiter_status = request.status_of(rejection)
+        status, new_status = request.status_of(rejection), request.status_of(response)
+        if new_status not in (0, status):
+            # A failed application returns 503 too, and a ban may have begun since.
+            is_banned = (
+                status == HTTPStatus.SERVICE_UNAVAILABLE and new_status in REJECTION_STATUSES
+            )
+            address.confirm_limiter(new_status if is_banned else status)
         return response
 
     def _has_time(self, address: _Address) -> bool:
