@@ -48,6 +48,8 @@ def restart(site, role, signum=signal.SIGTERM):
 
 
 def crash_and_restart_of_dnslb(site, observer, views):
+    # This fills the resolver's cache. Otherwise the failover may precede the first request.
+    assert Clients(site).request_all_names() == []
     for server in site.servers[:2]:
         server.stop()
         observer.wait_until_clients_work()
