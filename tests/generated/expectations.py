@@ -33,6 +33,8 @@ AGENT_SYNC_INTERVAL_S = 10
 
 Row: "the first round of checks".
 """
+FIRST_CHECK_GAP_S = 0.6
+"""The time between a server's first website checks. Row: "the first round of checks"."""
 GATE_ALERT_S = 30
 """Row: "the first round of checks"."""
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
@@ -184,7 +186,8 @@ class ExpectationModel:
     @property
     def first_check_round_s(self) -> float:
         """The time for the first check of every page. Row: "the first round of checks"."""
-        spread_s = max(self._page_interval_by_server.values(), default=0) / 5
+        request_count = max(self._page_interval_by_server.values(), default=0) / 2
+        spread_s = request_count * FIRST_CHECK_GAP_S
         return spread_s + (12 if spread_s and self._has_any_server_timed_out else 0)
 
     @property
