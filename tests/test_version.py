@@ -21,6 +21,7 @@ PATTERN_BY_GLOB = {
     "docs/deploy/kubernetes/*/kustomization.yaml": rf"newTag: {VERSION_PATTERN}",
     "docs/**/*.md": rf"(?:/dnslb:|/dnslb_|venv /opt/dnslb-){VERSION_PATTERN}",
     "docs/guides/high-availability.md": rf" voter .* {VERSION_PATTERN} ",
+    "docs/console/all.svg": rf"version&#160;{VERSION_PATTERN}",
     "docs/deploy/systemd/by-hand.md": rf"dnslb-{VERSION_PATTERN}",
 }
 """For each glob of files, the pattern of the places that name the current release."""
