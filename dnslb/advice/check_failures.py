@@ -8,7 +8,7 @@ from typing import assert_never
 
 from dnslb.api.text import and_more
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
-from dnslb.model.checks.check_failure_reason import FailureCause
+from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, FailureCause
 from dnslb.model.grouping import group_pairs
 
 _FAILURES_SHOWN_MAX = 3
@@ -32,6 +32,15 @@ def describe_limiter(address: str, status: int) -> str:
     )
 
 
+def describe_presumed_ban(address: str, status: int) -> str:
+    """Return the warning for an address that has rejected all requests of ``dnslb check``."""
+    return (
+        f"{address} rejected every request with HTTP {status}, so its websites may not have been "
+        "reached. If that is a ban, as after an earlier run, try again in a minute. If they "
+        "normally return that status, no action is needed"
+    )
+
+
 def cause_advice(cause: FailureCause) -> str:
     """Return how to fix a check that fails because of ``cause``."""
     match cause:
@@ -52,7 +61,8 @@ def cause_advice(cause: FailureCause) -> str:
 
 def describe_detection_failure(name: str, results: Iterable[DetectionResult]) -> str:
     """Return a message that explains, server by server, why auto-detection failed for ``name``."""
-    by_host = group_pairs((result.host, str(result)) for result in results)
+    # `detection_failure_advice` gives that advice once.
+    by_host = group_pairs((r.host, str(r).removesuffix(f"; {LIMITER_ADVICE}")) for r in results)
     lines = [f"{host}: {', '.join(result_texts)}" for host, result_texts in by_host.items()]
     text = "; ".join(lines[:_FAILURES_SHOWN_MAX]) + and_more(len(lines) - _FAILURES_SHOWN_MAX, "; ")
     return (
@@ -76,6 +86,8 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
     for result in results:
         if result.cause is not None:
             return cause_advice(result.cause)
+    if any(r.problem and r.problem.detail.endswith(LIMITER_ADVICE) for r in results):
+        return LIMITER_ADVICE
     problem_kinds = {result.problem.kind for result in results if result.problem is not None}
     status_codes = {r.status or (r.problem.status if r.problem else 0) for r in results}
     if status_codes & BAD_HOST_CODES:

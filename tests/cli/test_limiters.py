@@ -157,6 +157,32 @@ async def test_ban_is_noticed_after_many_responses_with_its_status(autojump_cloc
     assert budget.limiter_status(ADDRESS) == 403
 
 
+async def test_requests_that_waited_for_a_test_are_sent_after_it(autojump_clock):
+    budget = OneOffBudget(trio.CapacityLimiter(10))
+    may_respond = trio.Event()
+    statuses = []
+
+    async def send(status):
+        async def request(_):
+            if trio.current_time():
+                await may_respond.wait()
+            return status
+
+        statuses.append(await budget.send(ADDRESS, request, int))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send, 403)
+        await trio.sleep(5)
+        for _ in range(3):
+            nursery.start_soon(send, 200)
+        await trio.sleep(1)
+        may_respond.set()
+        for _ in range(100):  # No time would pass while the tasks keep waking each other.
+            await trio.lowlevel.checkpoint()
+        nursery.cancel_scope.cancel()
+    assert statuses == [403, 200, 200, 200]
+
+
 @pytest.mark.parametrize("status", [403, 429])
 async def test_check_does_not_pass_an_address_that_rejects_every_request(
     server, autojump_clock, status
@@ -165,7 +191,7 @@ async def test_check_does_not_pass_an_address_that_rejects_every_request(
     summary = await check_endpoints_once(load_balancers())
     assert (summary.n_up, summary.failures) == (0, ())
     (notice,) = summary.notices
-    assert f"HTTP {status}" in notice.sentence
+    assert f"rejected every request with HTTP {status}" in notice.sentence
 
 
 async def test_check_still_reports_a_path_that_is_forbidden_everywhere(server, autojump_clock):

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import trio
 
+from dnslb.advice.check_failures import describe_limiter, describe_presumed_ban
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -34,6 +35,12 @@ class FirstResults:
     def limiter_status(self, monitor: Monitor) -> int:
         """Return the status code of a limiter on a website's address; 0 if it shows none."""
         return self._budget.limiter_status(monitor.host) if monitor in self._websites else 0
+
+    def describe_limiter(self, monitor: Monitor) -> str:
+        """Return the warning for a website's address that has a `limiter_status`."""
+        is_presumed = self._budget.is_ban_presumed(monitor.host)
+        describe = describe_presumed_ban if is_presumed else describe_limiter
+        return describe(monitor.host, self.limiter_status(monitor))
 
     async def run(
         self, monitor: Monitor, context: CheckContext, services: OneOffCheckServices

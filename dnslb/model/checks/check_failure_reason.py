@@ -72,6 +72,15 @@ CAUSE_TEXTS: Mapping[FailureCause, str] = {
     "proxy-protocol": "the server expects the PROXY protocol",
 }
 
+LIMITER_ADVICE = (
+    "if that is a rate limit or a ban, exempt the agents from it; if the status is normal, set "
+    "expect to accept it"
+)
+"""Ends the reason for a response that a limiter may have given.
+
+That reason has no kind or cause of its own, because older members could not decode one.
+"""
+
 
 class Reason(NamedTuple):
     """The reason that a health check failed, warned or was inconclusive.

@@ -49,6 +49,8 @@ class _Request(Generic[T]):
 class _Address:
     lock: trio.Lock = field(default_factory=trio.Lock)
     """Held during a test and, behind a limiter, during each request."""
+    test_count: int = 0
+    """How many rejections are being tested, or wait for ``lock`` to be tested."""
     next_turn_at: float = -math.inf
     limiter_status: int = 0
     is_ban_presumed: bool = False
@@ -118,6 +120,15 @@ class OneOffBudget:
             if 0 < status < HTTPStatus.INTERNAL_SERVER_ERROR:
                 address.admitted_request = request
             return response
+        address.test_count += 1
+        try:
+            return await self._handle_rejection(address, request, response)
+        finally:
+            address.test_count -= 1
+
+    async def _handle_rejection(self, address: _Address, request: _Request[T], rejection: T) -> T:
+        """Run as much of the test as this rejection needs, and return the latest response."""
+        status = request.status_of(rejection)
         rejected_at = mono_s()
         address.rejection_counts[status] += 1
         is_repeated = address.rejection_counts[status].bit_count() == 1
@@ -126,18 +137,19 @@ class OneOffBudget:
                 pass  # Queue again behind later rejections, whose tests may confirm a limiter.
         async with address.lock:
             if is_repeated or address.limiter_status:
-                return await self._test(address, request, response)
+                return await self._test(address, request, rejection)
             is_cleared = address.admitted_at > rejected_at
             if is_cleared or not self._has_time(address):
-                return response
+                return rejection
             if await self._is_banned(address, status):
-                return await self._wait_out_ban(address, request, response)
-            return response
+                return await self._wait_out_ban(address, request, rejection)
+            return rejection
 
     async def _send_once(self, address: _Address, request: _Request[T]) -> T | None:
         while not address.limiter_status:
             async with self._slots:
-                if not (address.lock.locked() or address.limiter_status):
+                # The lock shows no test, because the waiting requests pass it to each other.
+                if not (address.test_count or address.limiter_status):
                     return await request.send(unpaced)
             async with address.lock:
                 pass  # Wait for the test, without the slot that other addresses need.

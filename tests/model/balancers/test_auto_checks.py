@@ -24,7 +24,7 @@ from dnslb.model.balancers.auto_checks import (
     works_for_majority,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 
 NAME = "www.example.org"
@@ -234,6 +234,16 @@ def test_each_problem_has_a_next_step(response: str, advice: str) -> None:
     assert advice in detection_failure_advice(
         detection_results(a=(response, CONNECTION_REFUSED_ERROR))
     )
+
+
+@pytest.mark.parametrize("kind", ["other", "not-checked"])
+def test_advice_for_a_possible_limiter_is_given_once(kind) -> None:
+    reason = Reason(kind, f"status 429 persists; {LIMITER_ADVICE}")
+    results = [DetectionResult("http", host, problem=reason) for host in ("192.0.2.1", "192.0.2.2")]
+    assert describe_detection_failure(NAME, results).endswith("status 429 persists)")
+    advice = detection_failure_advice(results)
+    assert "exempt the agents" in advice
+    assert "set expect" in advice
 
 
 def test_credentials_are_sent_only_over_https() -> None:

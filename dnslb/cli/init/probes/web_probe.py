@@ -31,7 +31,7 @@ from dnslb.model.balancers.auto_checks import (
     template_endpoint,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, Method, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, ProxyVersion
 from dnslb.net.concurrency import gather
@@ -312,7 +312,7 @@ class WebProber:
         result = await self._budget.send(monitor.host, request, lambda result: result.http_status)
         assert result is not None, "init has no deadline"
         if 0 < result.http_status == self._budget.limiter_status(monitor.host):
-            return Reason("not-checked", f"a rate limit or a ban returns HTTP {result.http_status}")
+            return Reason("not-checked", f"status {result.http_status} persists; {LIMITER_ADVICE}")
         failure = result.failure
         if failure is not None and failure.kind == "timeout":
             self._timeouts[monitor.host_port] = failure

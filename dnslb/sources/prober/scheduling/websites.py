@@ -37,13 +37,13 @@ from http import HTTPStatus
 from typing import Protocol
 
 from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
+from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.result import REFUSED, CheckResult, failed, inconclusive
 from dnslb.sources.prober.scheduling.request_budget import PATIENCE_S, RequestBudget, jitter
 from dnslb.sources.prober.scheduling.vote import Vote
 
-_ADVICE = "if that is a rate limit or a ban, exempt the agents from it"
 _NEVER_WORKED = -1
 """The stored usual status of a website that has only failed, after accepting the connection."""
 _CLOCK_MARGIN_S = 0.01
@@ -168,18 +168,19 @@ class Website:
         if not is_confirmed and status != HTTPStatus.TOO_MANY_REQUESTS:
             self._is_own_failure = True
             if result.healthy and self._usual_status == _NEVER_WORKED:
-                return failed(f"HTTP {status}, with which the website has never passed; {_ADVICE}")
+                return failed(f"status {status} after earlier failures; {LIMITER_ADVICE}")
             if result.healthy:
-                return failed(f"HTTP {status} instead of {self._usual_status}; {_ADVICE}")
+                return failed(f"status {status} instead of {self._usual_status}; {LIMITER_ADVICE}")
             if status == HTTPStatus.FORBIDDEN:
                 self._usual_statuses[self.key] = status
             return result
         if not is_confirmed and result.healthy and not self._usual_status:
             self.record_response(result, now)
             return result
+        text = f"status {status} persists; {LIMITER_ADVICE}"
         if vote.reported_value == DOWN or works_elsewhere():
-            return failed(f"the server returns only HTTP {status}; {_ADVICE}")
-        return inconclusive(f"the server returns only HTTP {status}; {_ADVICE}")
+            return failed(text)
+        return inconclusive(text)
 
 
 def website_key(monitor: Monitor) -> str:
