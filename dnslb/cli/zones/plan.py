@@ -58,13 +58,13 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND as STATE_UNREADABLE
 from dnslb.election.raft.storage.sqlite_store import copy_store
 from dnslb.errors import DnslbError, ProviderError
-from dnslb.model.balancers.auto_checks import is_page_check
 from dnslb.model.dns.readiness import RELOAD_UNTESTED
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
+from dnslb.sources.prober import usual_statuses
 
 USAGE = PLAN_PAGE.usage
 OBSERVE_TIMEOUT_S = 300.0
@@ -299,6 +299,8 @@ def _isolated_config(config: Config, directory: Path) -> Config:
         raft_config = replace(raft_config, directory=state_dir)
     elif exists(state_file):
         shutil.copyfile(state_file, state_dir / state_file.name)
+    if exists(statuses_file := config.state_dir / usual_statuses.FILE_NAME):
+        shutil.copyfile(statuses_file, state_dir / statuses_file.name)
     return replace(
         config,
         raft=raft_config,
@@ -419,13 +421,18 @@ async def _find_zone_refusals(
 
 def _is_fully_observed(settings: Settings, status: Status) -> bool:
     """Return whether all endpoints are checked, and all zones are read or have failed."""
-    if any(lb.awaits_page_checks for lb in status.loadbalancers.values()):
+    if _awaits_website_checks(status):
         return False
     failed_names = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
     failing_providers = {settings.provider_of(name).name for name in failed_names}
     pending_names = _unread_names(status) - _names_in_failed_zones(status)
     pending_providers = (settings.provider_of(name).name for name in pending_names)
     return status.gate is None and all(name in failing_providers for name in pending_providers)
+
+
+def _awaits_website_checks(status: Status) -> bool:
+    views = status.loadbalancers.values()
+    return any(lb.awaits_page_checks or lb.lacks_website_results for lb in views)
 
 
 def is_settled(status: Status) -> bool:
@@ -437,15 +444,14 @@ def is_settled(status: Status) -> bool:
     later, or HTTP checks that auto-detection adds, so each of them needs its first check result.
     A new name with a healthy standby must have finished waiting for its primary.
     """
+    if _awaits_website_checks(status):
+        return False
     if any(lb.healthy_count and lb.rule == "unknown" for lb in status.loadbalancers.values()):
         return False
     degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
     return status.gate is None and not any(
         (e.verdict.state == "up" and not e.counts_as_healthy and e.override is None)
-        or (
-            (lb.sources or is_page_check(e.endpoint.monitor))
-            and not (e.verdict.ups or e.verdict.downs)
-        )
+        or (lb.sources and not (e.verdict.ups or e.verdict.downs))
         for lb in degraded_lbs
         for e in lb.endpoints
     )

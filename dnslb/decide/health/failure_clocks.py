@@ -17,13 +17,14 @@ again with a majority against the address, or after `FIRST_CHECKS_S` without any
 An address whose withdrawal is still stored (`votes.md` 4.9) has completed `down-after`. For any
 other address that is not in DNS, a new process starts `down-after` again.
 
+Before a name's check is detected, one protocol's failure is not enough; see `counted_states`.
 During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -328,6 +329,22 @@ def failing_since(clocks: Mapping[str, FailureClock]) -> dict[str, float]:
     return {a: clock.since_wall for a, clock in clocks.items() if clock.counting_mono is not None}
 
 
+def counted_states(lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally) -> bytes:
+    """Return the states of a name's endpoints, and then of the removed ones.
+
+    A healthy server may serve only https or only http. Until the check is detected, the failure of
+    one of them therefore counts as unknown, unless the other one has failed too.
+    """
+    states = bytes(map(votes.states.__getitem__, indexes))
+    if DOWN not in states or not lb.auto_checks.is_detecting:
+        return states
+    checks = list(zip((*lb.endpoints, *lb.removed), states, strict=True))
+    detection_checks = frozenset(lb.auto_checks.checks)
+    possibly_working = {e.address for e, state in checks if state != DOWN and e in detection_checks}
+    excused_checks = {check for check in detection_checks if check.address in possibly_working}
+    return bytes(UNKNOWN if state == DOWN and e in excused_checks else state for e, state in checks)
+
+
 def states_for_clocks(
     lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally, clocks: Mapping[str, FailureClock]
 ) -> bytes:
@@ -336,7 +353,7 @@ def states_for_clocks(
     Once a majority passes every check that has failed, the address's other checks count as up if
     they pass for the few agents that have them. Otherwise no failure could end during a rollout.
     """
-    states = bytes(map(votes.states.__getitem__, indexes))
+    states = counted_states(lb, indexes, votes)
     if not clocks or UNKNOWN not in states:
         return states
     checks = list(zip((*lb.endpoints, *lb.removed), indexes, states, strict=True))

@@ -24,6 +24,7 @@ from dnslb.model.balancers.auto_checks import (
     FIRST_CHECKS_PER_S_MAX,
     first_checks_per_s,
     is_infrequent_page_check,
+    is_website_check,
 )
 from dnslb.model.votes.health import UNKNOWN, UP
 
@@ -38,7 +39,14 @@ _PROGRESS_S = 30.0
 class PendingPages:
     """Tracks one name's wait for the first results of its infrequent page checks."""
 
-    __slots__ = ("_overdue_mono", "_positions", "_since_mono", "is_on_schedule", "presumed_up")
+    __slots__ = (
+        "_overdue_mono",
+        "_positions",
+        "_since_mono",
+        "is_on_schedule",
+        "lacks_website_results",
+        "presumed_up",
+    )
 
     def __init__(self) -> None:
         self.is_on_schedule = False
@@ -48,6 +56,8 @@ class PendingPages:
 
         They count as healthy for nothing else.
         """
+        self.lacks_website_results = False
+        """Whether any website check awaits its first results, even a frequent one."""
         # The positions of the pending checks in `LoadBalancer.endpoints`.
         self._positions: Collection[int] = ()
         self._since_mono = math.inf
@@ -63,7 +73,10 @@ class PendingPages:
         candidates: Sequence[AddressCandidate],
         context: EvaluationContext,
     ) -> None:
-        positions = _pending_positions(health, context.votes)
+        unchecked = _unchecked_positions(health, context.votes)
+        self.lacks_website_results = bool(unchecked)
+        endpoints = health.lb.endpoints
+        positions = tuple(p for p in unchecked if is_infrequent_page_check(endpoints[p].monitor))
         if positions and not self._positions:
             self._overdue_mono = math.inf  # Detection has added checks, which get their own time.
             self._since_mono = context.now.mono
@@ -90,7 +103,7 @@ class PendingPages:
         if self._positions:
             interval_s = max(lb.endpoints[p].monitor.interval_s for p in self._positions)
             wait_s += _first_checks_s(interval_s)
-        elif self._overdue_mono == math.inf or not _is_detecting(health):
+        elif self._overdue_mono == math.inf or not lb.auto_checks.is_detecting:
             self._overdue_mono = math.inf
             self.is_on_schedule = False
             return
@@ -146,20 +159,15 @@ def _first_checks_s(interval_s: float) -> float:
     return name_count_max / per_s
 
 
-def _pending_positions(health: BalancerHealth, votes: VoteTally) -> Collection[int]:
+def _unchecked_positions(health: BalancerHealth, votes: VoteTally) -> Collection[int]:
     if UNKNOWN not in health.states:
         return ()
     checks = enumerate(zip(health.lb.endpoints, health.indexes, strict=True))
     return tuple(
         position
         for position, (endpoint, index) in checks
-        if is_infrequent_page_check(endpoint.monitor) and votes.awaits_first_results(index)
+        if is_website_check(endpoint.monitor) and votes.awaits_first_results(index)
     )
-
-
-def _is_detecting(health: BalancerHealth) -> bool:
-    """Return whether the name has no detected check yet, which would include a port check."""
-    return all(check.monitor.protocol != "tcp" for check in health.lb.auto_checks.checks)
 
 
 def _has_remembered_failure(entry: MonitoredAddress, name: str, context: EvaluationContext) -> bool:

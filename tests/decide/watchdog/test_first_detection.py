@@ -1,0 +1,96 @@
+"""A name whose detection waits for the request budget has not failed, and gets time to finish."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.cli.zones.plan import is_settled
+from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from tests.decide.auto_check_servers import (
+    REFUSED_MESSAGE,
+    WWW,
+    auto_checked_balancer,
+    report_responses,
+)
+from tests.decide.controller_sim import ControllerSim, settings
+
+A, B = "192.0.2.1", "192.0.2.2"
+
+
+def first_start() -> ControllerSim:
+    records = {RRsetKey(WWW, "A"): (60, (A, B))}
+    return ControllerSim(settings(auto_checked_balancer(A, B)), records=records).start()
+
+
+def report_without_https(sim, seconds, http_vote=UNKNOWN, http_reason=None) -> None:
+    """Report every second that port 443 is closed and port 80 is open."""
+    monitors = sim.status.monitors
+    votes, reasons = bytearray([UP] * len(monitors)), {}
+    for index, monitor in enumerate(monitors.monitors):
+        if monitor.port == 443:
+            votes[index], reasons[index] = DOWN, Reason("refused")
+        elif monitor.protocol == "http":
+            votes[index] = http_vote
+            reasons |= {index: http_reason} if http_reason else {}
+    for _ in range(seconds):
+        for agent in sim.settings.agents:
+            report = Report(agent, monitors, bytes(votes), sim.now.mono, sim.now.wall, reasons)
+            sim.feed(ReportArrived(report))
+        sim.wait(1, keep_fresh=False)
+
+
+def critical_alerts(sim):
+    return [alert for alert in sim.status.attention if alert.severity == "critical"]
+
+
+def test_website_that_returns_403_over_http_raises_no_critical_alert():
+    sim = first_start()
+    for _ in range(90):
+        report_without_https(sim, 1)
+        assert not critical_alerts(sim)
+    for _ in range(3):
+        report_responses(sim, dict.fromkeys((A, B), (REFUSED_MESSAGE, "403")))
+        assert not critical_alerts(sim)
+        sim.wait(1, keep_fresh=False)
+    assert sim.status.loadbalancers[WWW].state == "healthy"
+
+
+def test_detection_without_results_pages_after_two_minutes():
+    sim = first_start()
+    report_without_https(sim, 118)
+    assert not critical_alerts(sim)
+    report_without_https(sim, 4)
+    (alert,) = critical_alerts(sim)
+    assert (alert.kind, "are down" in alert.sentence) == ("failover-blocked", False)
+
+
+@pytest.mark.parametrize(
+    ("http_vote", "http_reason", "deadline_s"),
+    [(DOWN, Reason("status", status=502), 30), (UNKNOWN, Reason("not-checked", "a ban"), 60)],
+)
+def test_results_that_allow_no_detection_keep_their_deadline(http_vote, http_reason, deadline_s):
+    sim = first_start()
+    report_without_https(sim, deadline_s - 2, http_vote, http_reason)
+    assert not critical_alerts(sim)
+    report_without_https(sim, 4, http_vote, http_reason)
+    assert [alert.kind for alert in critical_alerts(sim)] == ["failover-blocked"]
+
+
+def test_detected_name_gets_no_extra_time_after_a_restart():
+    old = first_start()
+    for _ in range(3):
+        report_without_https(old, 1, UP)
+    sim = ControllerSim(old.settings, records=old.records, state=old.state, now=old.now).start()
+    report_without_https(sim, 62)
+    assert [alert.kind for alert in critical_alerts(sim)] == ["failover-blocked"]
+
+
+def test_plan_waits_for_the_http_result():
+    sim = first_start()
+    report_without_https(sim, 5)
+    assert not is_settled(sim.status)
+    report_without_https(sim, 1, DOWN, Reason("status", status=502))
+    assert is_settled(sim.status)
