@@ -17,19 +17,20 @@ again with a majority against the address, or after `FIRST_CHECKS_S` without any
 An address whose withdrawal is still stored (`votes.md` 4.9) has completed `down-after`. For any
 other address that is not in DNS, a new process starts `down-after` again.
 
-Before a name's check is detected, one protocol's failure is not enough; see `counted_states`.
+Before a name's check is detected, not every failure counts; see `counted_states`.
 During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
 from dnslb.decide.health.recoveries import Recoveries
 from dnslb.decide.health.votes import VoteTally
+from dnslb.model.balancers.auto_checks import detection_result
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import without_interval
 from dnslb.model.current_time import Now
@@ -329,20 +330,31 @@ def failing_since(clocks: Mapping[str, FailureClock]) -> dict[str, float]:
     return {a: clock.since_wall for a, clock in clocks.items() if clock.counting_mono is not None}
 
 
-def counted_states(lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally) -> bytes:
+def counted_states(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -> bytes:
     """Return the states of a name's endpoints, and then of the removed ones.
 
-    A healthy server may serve only https or only http. Until the check is detected, the failure of
-    one of them therefore counts as unknown, unless the other one has failed too.
+    A healthy server may serve only https or only http, and may return 403 or 404. Until the check
+    is detected, its failures count as unknown while detection may still accept it.
     """
     states = bytes(map(votes.states.__getitem__, indexes))
     if DOWN not in states or not lb.auto_checks.is_detecting:
         return states
-    checks = list(zip((*lb.endpoints, *lb.removed), states, strict=True))
+    checks = list(zip((*lb.endpoints, *lb.removed), indexes, states, strict=True))
     detection_checks = frozenset(lb.auto_checks.checks)
-    possibly_working = {e.address for e, state in checks if state != DOWN and e in detection_checks}
-    excused_checks = {check for check in detection_checks if check.address in possibly_working}
-    return bytes(UNKNOWN if state == DOWN and e in excused_checks else state for e, state in checks)
+    acceptable_addrs = {
+        endpoint.address
+        for endpoint, index, _ in checks
+        if endpoint in detection_checks and _may_be_accepted(endpoint, index, votes)
+    }
+    excused = {check for check in detection_checks if check.address in acceptable_addrs}
+    return bytes(UNKNOWN if state == DOWN and e in excused else state for e, _, state in checks)
+
+
+def _may_be_accepted(detection_check: Endpoint, index: int, votes: VoteTally) -> bool:
+    if votes.states[index] != DOWN:
+        return True
+    reason = votes.details.down_reason(index)
+    return reason is not None and detection_result(detection_check, reason).is_working
 
 
 def states_for_clocks(

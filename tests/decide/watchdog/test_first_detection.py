@@ -6,23 +6,21 @@ import pytest
 
 from dnslb.cli.zones.plan import is_settled
 from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
-from tests.decide.auto_check_servers import (
-    REFUSED_MESSAGE,
-    WWW,
-    auto_checked_balancer,
-    report_responses,
-)
+from tests.decide.auto_check_servers import REFUSED_MESSAGE, WWW, report_responses
 from tests.decide.controller_sim import ControllerSim, settings
 
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def first_start() -> ControllerSim:
-    records = {RRsetKey(WWW, "A"): (60, (A, B))}
-    return ControllerSim(settings(auto_checked_balancer(A, B)), records=records).start()
+def first_start(**options) -> ControllerSim:
+    checks = checks_before_detection([template_endpoint(WWW, a, **options) for a in (A, B)])
+    lb = LoadBalancer(WWW, checks.checks, visits=checks)
+    return ControllerSim(settings(lb), records={RRsetKey(WWW, "A"): (60, (A, B))}).start()
 
 
 def report_without_https(sim, seconds, http_vote=UNKNOWN, http_reason=None) -> None:
@@ -53,6 +51,18 @@ def test_website_that_returns_403_over_http_raises_no_critical_alert():
         assert not critical_alerts(sim)
     for _ in range(3):
         report_responses(sim, dict.fromkeys((A, B), (REFUSED_MESSAGE, "403")))
+        assert not critical_alerts(sim)
+        sim.wait(1, keep_fresh=False)
+    assert sim.status.loadbalancers[WWW].state == "healthy"
+
+
+@pytest.mark.parametrize("status", ["200", "403", "404"])
+def test_response_that_detection_will_accept_is_no_failure(status):
+    """With infrequent checks, detection waits for 30 s if only some servers have HTTPS."""
+    sim = first_start(interval_s=20.0)
+    for _ in range(35):
+        report_responses(sim, {A: (status, status), B: (REFUSED_MESSAGE, status)})
+        assert not sim.status.loadbalancers[WWW].failing_since
         assert not critical_alerts(sim)
         sim.wait(1, keep_fresh=False)
     assert sim.status.loadbalancers[WWW].state == "healthy"
