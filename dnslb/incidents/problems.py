@@ -82,6 +82,8 @@ class Problem(NamedTuple):
     """For an alert about a load balancer, how long after the failure it may begin to fire."""
     recurs_since_wall: float | None = None
     """For a name that keeps going down, when the first of those failures began."""
+    has_never_passed: bool = False
+    """Whether it is a failover that is blocked because its failed addresses have never passed."""
 
     @property
     def severity(self) -> Severity:
@@ -89,9 +91,9 @@ class Problem(NamedTuple):
 
     @property
     def failing_name(self) -> str:
-        """The load balancer, for an effect of an outage and for a name that keeps going down."""
+        """The load balancer, if its failed servers are the problem's causes."""
         is_repeated_outage = self.root.kind == Kind.UNSTABLE and self.severity == "critical"
-        return self.root.name if is_repeated_outage else self.name
+        return self.root.name if is_repeated_outage or self.has_never_passed else self.name
 
     @property
     def may_be_outage(self) -> bool:
@@ -253,7 +255,7 @@ class _ProblemBuilder:
             problem = problem._replace(alert=summary._replace(severity=root.severity))
             evidence.add(digest("provider", self._status.provider_of(root.subject)))
         if not evidence:
-            return problem
+            return _with_never_passed_servers(problem, self._view(root))
         return problem._replace(causes=(frozenset(evidence),), error=_error_evidence(root))
 
     def _with_effect(self, root: Problem, effect: StatusAlert) -> Problem:
@@ -426,6 +428,22 @@ def _as_repeated_outages(problem: Problem, view: LoadBalancerView) -> Problem:
         harm=problem.alert.sentence,
         recurs_since_wall=view.repeated_outages.since_wall if view.repeated_outages else None,
     )
+
+
+def _with_never_passed_servers(problem: Problem, view: LoadBalancerView | None) -> Problem:
+    """Return a blocked failover with its addresses as the causes, if they have never passed.
+
+    They count as unknown, so no outage links the names, which the first checks reach in turn. A
+    name without a healthy address needs a page of its own.
+    """
+    failed = (problem.alert.facts or NO_FACTS).failed
+    if problem.root.kind != Kind.FAILOVER_BLOCKED or view is None or not failed:
+        return problem
+    if not view.config.auto_checks.never_passed.issuperset(failed):
+        return problem
+    evidence = (digest("never passed", address, view.healthy_count > 0) for address in failed)
+    causes = tuple(frozenset({item}) for item in evidence)
+    return problem._replace(causes=causes, has_never_passed=True)
 
 
 def _without_warning_evidence(root: Problem) -> Problem:
