@@ -58,7 +58,7 @@ def test_website_that_returns_403_over_http_raises_no_critical_alert():
 
 @pytest.mark.parametrize("status", ["200", "403", "404"])
 def test_response_that_detection_will_accept_is_no_failure(status):
-    """With infrequent checks, detection waits for 30 s if only some servers have HTTPS."""
+    # With infrequent checks, detection waits for 30 s if only some servers have HTTPS.
     sim = first_start(interval_s=20.0)
     for _ in range(35):
         report_responses(sim, {A: (status, status), B: (REFUSED_MESSAGE, status)})
