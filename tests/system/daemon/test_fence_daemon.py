@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -120,6 +121,9 @@ def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
         shutil.copytree(tmp_path / "state", other_dir, ignore=shutil.ignore_patterns("*.lock"))
     else:
         other_dir.mkdir()
+        # A new state directory takes its epoch from the clock, in seconds, and needs a later one.
+        first_second = int(time.time())
+        instance.wait(lambda: int(time.time()) > first_second)
     own_markers = deployment.dns_setup.markers()
     with second_daemon(instance, other_dir):
         instance.wait(lambda: deployment.dns_setup.markers() not in ([], own_markers))
