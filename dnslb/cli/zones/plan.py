@@ -64,7 +64,6 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
-from dnslb.sources.prober import usual_statuses
 
 USAGE = PLAN_PAGE.usage
 OBSERVE_TIMEOUT_S = 300.0
@@ -299,8 +298,6 @@ def _isolated_config(config: Config, directory: Path) -> Config:
         raft_config = replace(raft_config, directory=state_dir)
     elif exists(state_file):
         shutil.copyfile(state_file, state_dir / state_file.name)
-    if exists(statuses_file := config.state_dir / usual_statuses.FILE_NAME):
-        shutil.copyfile(statuses_file, state_dir / statuses_file.name)
     return replace(
         config,
         raft=raft_config,
