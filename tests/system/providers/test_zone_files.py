@@ -123,8 +123,9 @@ def test_change_that_named_refuses_is_rolled_back(
     alert = daemon_harness.wait_alert("not-loaded")
     assert "the change to www.example.org" in alert["sentence"]
     assert "returns serial 7 instead of 8" in alert["sentence"]
+    # The first retry follows its rollback at once, so only the second rollback lasts.
     daemon_harness.wait(
-        lambda: daemon_harness.zone.read_text() == zone_before.replace(" 7 ", " 9 ")
+        lambda: daemon_harness.zone.read_text() == zone_before.replace(" 7 ", " 11 ")
     )
     assert daemon_harness.stop() == 0
     server.stop()
