@@ -12,6 +12,7 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.fence import FencedProvider
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
+from tests.patience import poll_attempts
 from tests.system.servers.knot import Knot
 from tests.system.servers.named import DNSLB_TSIG_KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
@@ -66,6 +67,15 @@ class BindHarness:
         ]
 
 
+def _wait_until_signed(server: Named) -> None:
+    """Wait until BIND has signed the zone. Meanwhile, it can fail an update with SERVFAIL."""
+    for is_in_time in poll_attempts():
+        # The last octet of this private record shows that signing is complete.
+        if any(r.split()[3] == "TYPE65534" and r.endswith("01") for r in server.records(ZONE)):
+            return
+        assert is_in_time, "BIND did not sign the zone"
+
+
 class BindFixtures:
     options = UPDATE_POLICY
     uses_marker = True
@@ -75,6 +85,8 @@ class BindFixtures:
         server = start_named(
             NamedZone(ZONE, ZONE_RECORDS_TEXT, self.options), NamedZone(INNER_ZONE)
         )
+        if "dnssec-policy" in self.options and "inline-signing" not in self.options:
+            await trio.to_thread.run_sync(_wait_until_signed, server)
         provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, TOKEN.owner_id, self.uses_marker)
         if provider.fence is not None:
             await provider.fence.take(ZONE, TOKEN)
