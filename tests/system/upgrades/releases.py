@@ -35,6 +35,7 @@ COMMIT_BY_RELEASE = {
     "0.9.0": "77acd33ff629c45bcb02a9060650069acb4bb5a3",
     "0.10.0": "180fd3daecc30ffffa4a0c4b50e2f0565249a7ac",
     "0.11.0": "f06b72080580086518ea5465af34010d1391bd2a",
+    "0.12.0": "cec625030fddccf68ad75e1470436d8fac71b43d",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
