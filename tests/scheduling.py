@@ -22,6 +22,7 @@ SLOWEST_PATHS = (
     "tests/system/providers/test_cname_dnssec",
     "tests/system/raft",
     "tests/system/upgrades/test_releases",
+    "tests/system/upgrades/test_lease",
     "tests/dnslbctl/console/test_incidents",
     "tests/deploy/test_container",
     "tests/deploy/test_debian",

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import json
 import lzma
 from collections.abc import Mapping
 from dataclasses import replace
@@ -19,6 +20,7 @@ from typing import NamedTuple
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject, Payload
 from dnslb.election.state_codec import (
+    FORMAT_MAX,
     SavedState,
     from_bytes,
     join_formats,
@@ -93,6 +95,19 @@ def dnslb_entries(configmap: KubernetesObject) -> Payload:
     """Return the entries of a ConfigMap that dnslb writes."""
     dnslb_keys = (JSON_KEY, ADDITIONS_KEY, XZ_KEY, CLAIM_KEY)
     return {key: value for key, value in configmap.payload.items() if key in dnslb_keys}
+
+
+def has_earlier_format(configmap: KubernetesObject) -> bool:
+    """Return whether an earlier release wrote the state, in a format that this one only reads.
+
+    The ConfigMap must be one that `decode_configmap` accepts.
+    """
+    payload = configmap.payload
+    document = _payload_text(payload, JSON_KEY) or lzma.decompress(
+        base64.b64decode(str(payload[XZ_KEY]))
+    )
+    stored_format: int = json.loads(document)["format"]
+    return stored_format < FORMAT_MAX
 
 
 def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
