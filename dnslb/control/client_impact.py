@@ -55,7 +55,7 @@ def _has_no_healthy_server(lb: LoadBalancerView) -> bool:
 def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     down_names = [lb.name for lb in _in_service(status) if _has_no_healthy_server(lb)]
     released = (alert for alert in status.attention if alert.kind == Kind.RELEASED)
-    down_names += (alert.subject for alert in released if alert.facts and alert.facts.failed)
+    down_names += (alert.subject for alert in released if alert.facts.failed)
     if down_names:
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     ipv4_names = {lb.name for lb in _in_service(status) if lb.ipv4_loss and not lb.is_unserved}
@@ -79,7 +79,7 @@ def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns
     if not failed_in_dns["names"]:
         # Only the watchdog counts addresses that were removed or have never passed their check.
         alerts = (alert for alert in status.attention if alert.subject in lbs)
-        failures = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
+        failures = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts.failed]
     if not failures:
         return ""
     name, addresses = failures[0]

@@ -98,7 +98,7 @@ def why_message(
 def _instability_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
     """Yield the counts of the name's repeated outages, and of its unstable servers' failures."""
     for alert in (*status.attention, *status.unlisted_alerts):
-        if alert.kind == Kind.UNSTABLE and alert.facts and lb.name in alert.facts.affected_names:
+        if alert.kind == Kind.UNSTABLE and lb.name in alert.facts.affected_names:
             yield alert.sentence
 
 

@@ -38,7 +38,7 @@ class LeaderAlerts:
         subject: str,
         sentence: str,
         next_step: str,
-        facts: AlertFacts | None = NO_FACTS,
+        facts: AlertFacts = NO_FACTS,
     ) -> None:
         self._raised_keys.add((kind, subject))
         self._expiries.pop((kind, subject), None)

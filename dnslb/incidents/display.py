@@ -31,7 +31,7 @@ def _shared_alert(problems: Sequence[Problem]) -> StatusAlert:
     outages = [problem for problem in worst if problem.root.kind != Kind.HELD_WITHDRAWAL]
     names = sorted({problem.name for problem in outages or worst})
     is_outage = alert.kind == Kind.OUTAGE
-    if not is_outage or alert.facts is None or (alert.facts.shown_subject and not names):
+    if not is_outage or (alert.facts.shown_subject and not names):
         return alert
     origins = {origin for problem in problems for origin in problem.origins}
     sole_origin = origins.pop() if len(origins) == 1 else ""
@@ -54,7 +54,7 @@ def stored_alert(incident: Incident) -> StatusAlert:
 
 
 def shown_subject(alert: StatusAlert) -> str:
-    facts = alert.facts or NO_FACTS
+    facts = alert.facts
     return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)
 
 
@@ -64,9 +64,12 @@ def summary_of(alert: StatusAlert, others: int) -> str:
 
 
 def to_unsent(alert: StatusAlert) -> UnsentAlert:
-    is_only_held = (alert.facts or NO_FACTS).is_only_held
     return UnsentAlert(
-        str(alert.kind), alert.subject, alert.severity, shown_subject(alert), is_only_held
+        str(alert.kind),
+        alert.subject,
+        alert.severity,
+        shown_subject(alert),
+        alert.facts.is_only_held,
     )
 
 

@@ -11,7 +11,7 @@ from itertools import count
 
 from dnslb.api.alert_key import AlertKey, qualified
 from dnslb.api.alert_kinds import Kind
-from dnslb.model.views.status import NO_FACTS, RelayedAlerts, StatusAlert
+from dnslb.model.views.status import RelayedAlerts, StatusAlert
 
 
 def alerts_to_show(own: Sequence[StatusAlert], relayed: RelayedAlerts) -> list[StatusAlert]:
@@ -76,9 +76,9 @@ def _new_outage_subjects(
 
 
 def _is_same_outage(own: StatusAlert, relayed: StatusAlert) -> bool:
-    """Return whether two outages share a name; without the leader's facts, a subject."""
-    if names := set((relayed.facts or NO_FACTS).names):
-        return not names.isdisjoint((own.facts or NO_FACTS).affected_names)
+    """Return whether two outages share a name; if the leader's has none, a subject."""
+    if names := set(relayed.facts.names):
+        return not names.isdisjoint(own.facts.affected_names)
     return own.subject == relayed.subject
 
 
@@ -94,6 +94,6 @@ def _with_outage_subjects(alert: StatusAlert, subjects: Mapping[str, str]) -> St
     if (cause := subjects.get(alert.part_of or "")) is None:
         return alert
     facts = alert.facts
-    if facts is not None and facts.linked_to == (Kind.OUTAGE, alert.part_of):
+    if facts.linked_to == (Kind.OUTAGE, alert.part_of):
         facts = facts._replace(linked_to=AlertKey(Kind.OUTAGE, cause))
     return alert._replace(part_of=cause, facts=facts)

@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.model.operator_commands import subject_address
-from dnslb.model.views.status import NO_FACTS, OUTAGE, Status, StatusAlert
+from dnslb.model.views.status import OUTAGE, Status, StatusAlert
 
 
 def label_of(alert: StatusAlert, lb: str | None = None) -> str:
     """Return an alert's title and subject; ``lb`` is the load balancer it concerns, if known."""
-    facts = alert.facts or NO_FACTS
+    facts = alert.facts
     subject = display_subject(alert.kind, alert.subject, facts.server)
     if alert.kind == OUTAGE:
         names = facts.names or ([lb] if lb else [])
@@ -30,7 +30,7 @@ def named_addresses(alerts: Iterable[StatusAlert], status: Status) -> dict[str, 
     """Return the addresses of named servers that the alerts are about, with their names."""
     addresses: set[str] = set()
     for alert in alerts:
-        facts = alert.facts or NO_FACTS
+        facts = alert.facts
         if alert.kind in (OUTAGE, Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.DEGRADED):
             names = facts.affected_names or facts.names or [alert.subject]
             views = filter(None, map(status.loadbalancers.get, names))
@@ -46,7 +46,7 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     Its own subject is the address that failed first, which may have recovered or belong to only one
     of its names. Those names also include the ones that are only degraded.
     """
-    if alert.kind != OUTAGE or alert.facts is None:
+    if alert.kind != OUTAGE:
         return alert
     candidates = (status.loadbalancers.get(name) for name in alert.facts.names)
     views = [lb for lb in candidates if lb is not None and lb.down_addresses]

@@ -26,7 +26,7 @@ from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Recipient
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import NO_FACTS, SEVERITIES, Severity, StatusAlert
+from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
 
 _STORED_UNSENT_MAX = 100
 """More than a message lists, so that it still says that there are others."""
@@ -149,6 +149,6 @@ class MessageBuilder:
 
 def _with_hold_summary(incident: Incident, alerts: Sequence[StatusAlert]) -> Incident:
     """Update the summary of a repeated page whose outage has become only a held withdrawal."""
-    if incident.sent_wall and (alerts[0].facts or NO_FACTS).is_only_held:
+    if incident.sent_wall and alerts[0].facts.is_only_held:
         return replace(incident, summary=summary_of(alerts[0], len(alerts) - 1))
     return incident

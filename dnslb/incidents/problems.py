@@ -15,7 +15,6 @@ from dnslb.incidents.root_causes import cause_chain, link_to_outages, link_to_ro
 from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import (
     MORE,
-    NO_FACTS,
     LoadBalancerView,
     Severity,
     Status,
@@ -177,7 +176,7 @@ def failed_addresses(alert: StatusAlert, view: LoadBalancerView) -> frozenset[st
         endpoints = (e for e in view.endpoints if e.verdict.state == "unknown" and e.verdict.downs)
         return frozenset(endpoint_view.endpoint.address for endpoint_view in endpoints)
     down_addresses = frozenset(down.address for down in view.down_addresses)
-    return down_addresses.union((alert.facts or NO_FACTS).failed)
+    return down_addresses.union(alert.facts.failed)
 
 
 def _all_alerts(status: Status) -> dict[AlertKey, StatusAlert]:
@@ -268,7 +267,7 @@ class _ProblemBuilder:
 
     def _with_impact(self, problem: Problem, alert: StatusAlert) -> Problem:
         view = self._view(alert)
-        failed = frozenset((alert.facts or NO_FACTS).failed)
+        failed = frozenset(alert.facts.failed)
         is_harmful = bool(failed) or alert.kind in (Kind.ALL_DOWN, Kind.FAMILY_DOWN)
         if view is not None:
             is_held = alert.kind == Kind.HELD_WITHDRAWAL
@@ -354,7 +353,7 @@ class _ProblemBuilder:
         That is the server that does not respond, or else the error. Unless the provider refuses,
         errors vary between attempts and zones, so the provider itself counts too.
         """
-        facts = alert.facts or NO_FACTS
+        facts = alert.facts
         if not (error := _error_evidence(alert)):
             return set()
         view = self._view(alert)
@@ -370,7 +369,7 @@ class _ProblemBuilder:
 
         The zones of a large failover are written one after another, and so become overdue in turn.
         """
-        facts = alert.facts or NO_FACTS
+        facts = alert.facts
         obstacle = next(iter(facts.causes), None)
         if obstacle is None or obstacle.kind != Kind.NOT_PUBLISHED:
             return set()
@@ -436,7 +435,7 @@ def _with_never_passed_servers(problem: Problem, view: LoadBalancerView | None) 
     They count as unknown, so no outage links the names, which the first checks reach in turn. A
     name without a healthy address needs a page of its own.
     """
-    failed = (problem.alert.facts or NO_FACTS).failed
+    failed = problem.alert.facts.failed
     if problem.root.kind != Kind.FAILOVER_BLOCKED or view is None or not failed:
         return problem
     if not view.config.auto_checks.never_passed.issuperset(failed):
@@ -454,7 +453,7 @@ def _without_warning_evidence(root: Problem) -> Problem:
 
 
 def _error_evidence(alert: StatusAlert) -> str:
-    facts = alert.facts or NO_FACTS
+    facts = alert.facts
     error = facts.server or facts.provider_error
     return digest(error) if error else ""
 
@@ -472,7 +471,7 @@ def _separately_failed_zones(status: Status, alerts: Mapping[AlertKey, StatusAle
     zones: set[str] = set()
     for group in errors_by_provider.values():
         if len(group) <= _SEPARATE_ZONES_MAX:
-            zones.update(alert.subject for alert in group if (alert.facts or NO_FACTS).is_refusal)
+            zones.update(alert.subject for alert in group if alert.facts.is_refusal)
         zones.update(alert.subject for alert in group if _outlived(alert, group[0], status))
     return zones
 

@@ -15,7 +15,6 @@ from dnslb.model.grouping import group_by
 from dnslb.model.views.status import (
     DNS_SUBJECT,
     MORE,
-    NO_FACTS,
     Severity,
     StatusAlert,
     ZoneView,
@@ -38,13 +37,13 @@ def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]
 def cause_chain(alert: StatusAlert, alerts: Mapping[AlertKey, StatusAlert]) -> list[StatusAlert]:
     """Return a linked alert, its cause, that one's cause, and so on up to its root cause."""
     chain = [alert]
-    while (key := (chain[-1].facts or NO_FACTS).linked_to) is not None and key in alerts:
+    while (key := chain[-1].facts.linked_to) is not None and key in alerts:
         chain.append(alerts[key])
     return chain
 
 
 def _linked(alert: StatusAlert, cause: AlertKey, shown_under: str) -> StatusAlert:
-    facts = alert.facts and alert.facts._replace(linked_to=cause)
+    facts = alert.facts._replace(linked_to=cause)
     return alert._replace(part_of=shown_under, facts=facts)
 
 
@@ -86,12 +85,12 @@ def _outage_effect(alert: StatusAlert) -> AlertKey | None:
     """Return the alert through which an outage can cause this one: itself, or its obstacle."""
     if alert.kind in _OUTAGE_EFFECTS or alert.kind == Kind.OUTAGE:
         return alert.key
-    obstacles = (alert.facts or NO_FACTS).causes[:1]
+    obstacles = alert.facts.causes[:1]
     return next((key for key in obstacles if key.kind in _OUTAGE_EFFECTS), None)
 
 
 def _covering_outage(subject: str, outages: Iterable[StatusAlert]) -> str | None:
-    return next((o.subject for o in outages if subject in (o.facts or NO_FACTS).covers), None)
+    return next((o.subject for o in outages if subject in o.facts.covers), None)
 
 
 # ------------------------------------------------------------------------------------- other causes
@@ -139,7 +138,7 @@ class _Candidates:
         self._by_subject = {alert.subject: alert for alert in alerts}
         self._by_error: dict[str, StatusAlert] = {}
         for alert in alerts:
-            if error := (alert.facts or NO_FACTS).provider_error:
+            if error := alert.facts.provider_error:
                 self._by_error.setdefault(error, alert)
         self._searched_errors = [*self._by_error][:_WRAPPED_ERRORS_MAX]
 
@@ -150,12 +149,12 @@ class _Candidates:
         scope = self._entry.scope
         if self._entry.by_error:
             # The zone's error may wrap the refusal, e.g. after a partial write.
-            error = (alert.facts or NO_FACTS).provider_error
+            error = alert.facts.provider_error
             quoted = (text for text in (error, *self._searched_errors) if text in error)
             yield from (self._by_error[text] for text in quoted if text in self._by_error)
         elif self._entry.id == Kind.CONFIG_DIFFERS:
             # Most differences leave a name's checks alone, so its alert must name this cause.
-            if AlertKey(Kind.CONFIG_DIFFERS, "") in (alert.facts or NO_FACTS).causes:
+            if AlertKey(Kind.CONFIG_DIFFERS, "") in alert.facts.causes:
                 yield from self._by_subject.values()
         elif scope == "zone":
             for cause in self._about((zone,), provider):
@@ -183,14 +182,14 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
     A critical one among them is the cause. A warning instead becomes part of a critical alert that
     names it, as when a blocked failover quotes its obstacle.
     """
-    effects = [a for a in alerts if a.part_of is None and a.facts and a.facts.causes]
+    effects = [a for a in alerts if a.part_of is None and a.facts.causes]
     if not effects:
         return alerts
     by_key = {alert.key: alert for alert in alerts}
     keys_by_spelling = _keys_by_spelling(alerts)
     links: dict[AlertKey, StatusAlert] = {}
     for key in (effect.key for effect in effects):
-        spellings = (by_key[key].facts or NO_FACTS).causes
+        spellings = by_key[key].facts.causes
         cause_keys = [keys_by_spelling[name] for name in spellings if name in keys_by_spelling]
         for cause_key in cause_keys:
             root = cause_chain(by_key[cause_key], by_key)[-1]

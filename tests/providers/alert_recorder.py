@@ -34,7 +34,7 @@ class AlertRecorder:
         subject: str,
         sentence: str,
         next_step: str,
-        facts: AlertFacts | None = NO_FACTS,
+        facts: AlertFacts = NO_FACTS,
     ) -> None:
         assert severity in entry_of(kind).severities
         self.alerts_by_key[kind, subject] = severity, sentence

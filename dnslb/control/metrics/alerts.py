@@ -11,7 +11,7 @@ from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.incidents.labels import label_of
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
+from dnslb.model.views.status import MORE, SEVERITIES, StatusAlert
 
 INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
 UPDATE_LABELS = ("id", "headline", "cause", "impact")
@@ -102,7 +102,7 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     counts_by_labels = {}
     for (kind, severity), group_alerts in alerts_by_key.items():
         subject = _alert_subject(group_alerts[0]) or "dnslb"
-        count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group_alerts)
+        count = sum(alert.facts.omitted_count or 1 for alert in group_alerts)
         counts_by_labels[kind, severity, alert_title(kind, severity), subject] = count
     return counts_by_labels
 
@@ -115,7 +115,7 @@ def namespace_alert_series(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str
     return Counter(
         (alert.facts.namespace, alert.kind, alert.severity, _alert_subject(alert))
         for alert in alerts
-        if alert.severity != "info" and alert.facts and alert.facts.namespace
+        if alert.severity != "info" and alert.facts.namespace
     )
 
 
@@ -127,7 +127,7 @@ def unstable_series(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]
 
 
 def _alert_subject(alert: StatusAlert) -> str:
-    facts = alert.facts or NO_FACTS
+    facts = alert.facts
     if alert.kind == Kind.OUTAGE:
         return outage_subject(alert.subject, alert.severity, facts.names)
     return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)

@@ -17,7 +17,6 @@ from dnslb.incidents.resolution import STILL_IN_DNS, may_serve_failure
 from dnslb.incidents.root_causes import cause_chain, link_to_root_causes
 from dnslb.model.views.status import (
     MORE,
-    NO_FACTS,
     OUTAGE,
     SEVERITIES,
     Status,
@@ -55,7 +54,7 @@ class OutageRenameDetector:
 
 def _failures(outage: StatusAlert, status: Status) -> frozenset[tuple[str, str]]:
     """Return the name and address of each failure in the load balancers that an outage lists."""
-    views = filter(None, map(status.loadbalancers.get, (outage.facts or NO_FACTS).names))
+    views = filter(None, map(status.loadbalancers.get, outage.facts.names))
     return frozenset((lb.name, down.address) for lb in views for down in lb.down_addresses)
 
 
@@ -79,7 +78,7 @@ def find_successor(
         is_change = entry_of(alert.kind).scope == "change"
         if subjects.fields(other).get("lb") == lb if is_change else other.subject == alert.subject:
             return other
-    facts = (alert.facts or NO_FACTS)._replace(linked_to=None)
+    facts = alert.facts._replace(linked_to=None)
     unlinked = alert._replace(part_of=None, facts=facts)
     linked = link_to_root_causes([*alerts, unlinked], status.zones)[-1]
     root = cause_chain(linked, {other.key: other for other in alerts})[-1]
@@ -101,6 +100,6 @@ def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Sta
     if lb and any(e.endpoint.address in LOCAL_ONLY_ADDRESSES for e in lb.endpoints):
         return "the address is still configured, but is not in use now"
     lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.FAILOVER_BLOCKED else None
-    if lb and may_serve_failure(lb, alert.facts.failed if alert.facts else ()):
+    if lb and may_serve_failure(lb, alert.facts.failed):
         return STILL_IN_DNS
     return None

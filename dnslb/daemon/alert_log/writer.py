@@ -32,7 +32,7 @@ from dnslb.incidents.labels import label_of, with_shown_subject
 from dnslb.incidents.problems import failed_addresses
 from dnslb.incidents.resolution import GetClusterReason, unresolved_reason
 from dnslb.model.balancers.discovered_names import table_of
-from dnslb.model.views.status import MORE, NO_FACTS, Severity, Status, StatusAlert
+from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick
 
 TICK_INTERVAL_S = 1.0
@@ -181,7 +181,7 @@ class AlertLog:
             status,
             AlertKey(alert.kind, lb) if lb and has_change_id(alert.kind) else alert.key,
             logged.addresses,
-            names=(lb, *(alert.facts or NO_FACTS).names),
+            names=(lb, *alert.facts.names),
             get_cluster_reason=lambda _kind, _subject: cluster_reason,
         )
 

@@ -67,7 +67,7 @@ class ActiveAlerts:
         subject: str,
         sentence: str,
         next_step: str,
-        facts: AlertFacts | None = NO_FACTS,
+        facts: AlertFacts = NO_FACTS,
     ) -> None:
         since_wall = self._since_wall(AlertKey(kind, subject))
         alert = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
@@ -170,7 +170,7 @@ class ProviderAlerts:
         subject: str,
         sentence: str,
         next_step: str,
-        facts: AlertFacts | None = NO_FACTS,
+        facts: AlertFacts = NO_FACTS,
     ) -> None:
         self._firing_keys.add((kind, subject))
         self._alerts.put(severity, kind, self._with_provider(subject), sentence, next_step, facts)

@@ -74,4 +74,4 @@ class CredentialWatch:
 
 
 def _has_provider_error(status: Status) -> bool:
-    return any(alert.facts and alert.facts.provider_error for alert in status.attention)
+    return any(alert.facts.provider_error for alert in status.attention)

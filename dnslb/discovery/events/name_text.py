@@ -11,7 +11,7 @@ from dnslb.discovery.events.check_text import describe_address, describe_checks
 from dnslb.discovery.events.report import Report
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import NO_FACTS, EndpointView, LoadBalancerView, Status
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 _ASK = "Ask the DNS operator to"
 _HELD = Report("Held", f"a DNS change waits for approval. {_ASK} review it with dnslbctl changes.")
@@ -86,7 +86,7 @@ def find_obstacles(status: Status) -> dict[str, Report]:
     for alert in reversed(status.attention):
         if report := _OBSTACLE_REPORTS.get(alert.kind):
             subject = names_by_id.get(alert.subject, alert.subject)
-            for name in (alert.facts or NO_FACTS).affected_names or (subject,):
+            for name in alert.facts.affected_names or (subject,):
                 obstacles[name] = report
     return obstacles
 

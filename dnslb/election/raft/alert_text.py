@@ -30,7 +30,7 @@ class AlertText(NamedTuple):
     severity: Severity
     sentence: str
     step: str
-    facts: AlertFacts | None = NO_FACTS
+    facts: AlertFacts = NO_FACTS
 
 
 AlertsByKey = dict[tuple[Kind | PeerKind, str], AlertText]

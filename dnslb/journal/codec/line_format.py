@@ -265,7 +265,7 @@ class AlertLine(NamedTuple):
         return cls(severity, kind, subject, since_wall, message, next_step, part_of)
 
     def to_alert(self) -> StatusAlert:
-        return StatusAlert(*self, facts=None)
+        return StatusAlert(*self)
 
 
 class AlertListLine(JournalLine, tag="attention"):

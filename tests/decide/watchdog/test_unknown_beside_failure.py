@@ -64,7 +64,6 @@ def test_timer_that_starts_with_a_failure_outlasts_down_after(
     if restarts:
         sim = restarted(sim)
     alert = assert_pages_after(sim, 20)
-    assert alert.facts is not None
     assert alert.facts.failed == (PRIMARY_V4,)
 
 

@@ -44,7 +44,7 @@ class FakeAlerts:
         subject: str,
         sentence: str,
         next_step: str,
-        facts: AlertFacts | None = NO_FACTS,
+        facts: AlertFacts = NO_FACTS,
     ) -> None:
         assert subject == "autodns"
         self.alerts_by_kind[kind] = (severity, sentence, next_step)

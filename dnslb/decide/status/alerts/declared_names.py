@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from dnslb.api.alert_kinds import entry_of
-from dnslb.model.views.status import NO_FACTS, LoadBalancerView, StatusAlert
+from dnslb.model.views.status import LoadBalancerView, StatusAlert
 
 
 def for_teams(
@@ -24,12 +24,12 @@ def _for_team(alert: StatusAlert, views: Mapping[str, LoadBalancerView]) -> Stat
     namespaces = {views[name].namespace for name in names}
     if len(namespaces) > 1 or "" in namespaces:
         return alert
-    return alert._replace(facts=(alert.facts or NO_FACTS)._replace(namespace=namespaces.pop()))
+    return alert._replace(facts=alert.facts._replace(namespace=namespaces.pop()))
 
 
 def _names_of(alert: StatusAlert) -> tuple[str, ...]:
     """Return all load balancers that an alert is about; () if it is about anything else."""
-    facts = alert.facts or NO_FACTS
+    facts = alert.facts
     if facts.affected_names:
         return facts.affected_names
     match entry_of(alert.kind).scope:

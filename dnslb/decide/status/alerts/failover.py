@@ -117,7 +117,7 @@ class FailoverAlertBuilder:
         if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
             msg = obstacle.sentence
             hint = obstacle.next
-            facts = obstacle.facts or NO_FACTS
+            facts = obstacle.facts
             subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
             causes.insert(0, AlertKey(obstacle.kind, subject))
         else:

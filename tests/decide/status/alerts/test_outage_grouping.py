@@ -272,7 +272,6 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert alert.facts is not None
     assert alert.facts.names == (WWW, API)
 
 
