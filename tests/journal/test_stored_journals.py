@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ import pytest
 
 from dnslb.cli.history import replay
 from dnslb.journal.codec.line_format import SettingsLine, from_bytes
+from dnslb.journal.queries import JournalArchive
 from dnslb.model.state.decision_settings import Settings
 from tests.system.upgrades.releases import COMMIT_BY_RELEASE
 
@@ -28,6 +30,27 @@ def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> Non
     for row in (*rows, *expected_rows):
         del row["reason"]  # the wording may improve
     assert rows == expected_rows != []
+
+
+def read_lines(release: str, object_hook: Callable[[dict], dict] = dict) -> list[dict]:
+    text = (Path(__file__).with_name("stored") / release / "00000001.jsonl").read_text()
+    return [json.loads(line, object_hook=object_hook) for line in text.splitlines()]
+
+
+def test_past_status_expands_bare_addresses_whose_checks_lack_newer_fields(tmp_path: Path) -> None:
+    """The journal of 0.8.0 has bare addresses. Its checks get only the fields of 0.3.0."""
+    settings = next(line["settings"] for line in read_lines("0.3.0") if line["is"] == "settings")
+    old_fields = settings["loadbalancers"][0]["endpoints"][0]["monitor"].keys()
+
+    def without_newer_fields(value: dict) -> dict:
+        return {key: value[key] for key in old_fields} if "host_header" in value else value
+
+    lines = read_lines("0.8.0", without_newer_fields)
+    (tmp_path / "00000001.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(lines))
+    last_line = next(line for line in reversed(lines) if line["is"] == "lb")
+    status, _ = JournalArchive(tmp_path).status_at(last_line["wall"])
+    lb = status.loadbalancers[last_line["name"]]
+    assert {view.endpoint.monitor.protocol for view in lb.endpoints} == {"http"}
 
 
 def leaves_with_paths(value: object, path: str = "") -> set[tuple[str, object]]:
