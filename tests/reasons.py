@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.receiver.reason_text import decode_reason
 
 
 def decode_reasons(messages_by_index: Mapping[int, str]) -> dict[int, Reason]:

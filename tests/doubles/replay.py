@@ -13,7 +13,6 @@ from pathlib import Path
 
 import trio
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -22,6 +21,7 @@ from dnslb.model.sanitize_text import sanitize_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport, Observable
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 
 BYTES_MAX = 64_000_000
 ENTRIES_MAX = 100_000

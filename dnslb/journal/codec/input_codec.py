@@ -18,7 +18,6 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     CommitFailed,
@@ -86,6 +85,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.stored_state import ConfigDigests, StoredState
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from dnslb.sources.receiver.reason_text import decode_reason
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.inputs")
@@ -489,12 +489,12 @@ class EventEncoder:
             if len(changed_votes_by_index) > _CHANGED_VOTES_SHARE_MAX * len(report.votes):
                 votes = _to_letters(report.votes)
                 changed_votes_by_index = {}
-        messages_by_index: dict[int, str] = {}
+        changed_reasons: dict[int, Reason | None] = {}
         if prev_reasons != report.reasons:
-            messages_by_index = {
-                i: encode_reason(r) for i, r in report.reasons.items() if prev_reasons.get(i) != r
+            changed_reasons = {
+                i: r.sanitized() for i, r in report.reasons.items() if prev_reasons.get(i) != r
             }
-            messages_by_index.update(dict.fromkeys(prev_reasons.keys() - report.reasons.keys(), ""))
+            changed_reasons.update(dict.fromkeys(prev_reasons.keys() - report.reasons.keys()))
         yield ReportLine(
             at=now,
             agent=report.agent,
@@ -502,7 +502,7 @@ class EventEncoder:
             arrived=(report.arrived_mono, report.arrived_wall),
             votes=votes,
             turned=changed_votes_by_index,
-            messages=messages_by_index,
+            reasons=changed_reasons,
             complete=report.complete,
             age_s=report.age_s,
             sent_wall=report.sent_wall,
@@ -631,8 +631,8 @@ class EventDecoder:
             for index, letter in line.turned.items():
                 updated_votes[index : index + 1] = _votes_from_letters(letter)
             votes = bytes(updated_votes)
-        if line.messages:
-            delta = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
+        from_texts = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
+        if delta := line.reasons or from_texts:
             reasons = {i: r for i, r in {**reasons, **delta}.items() if r is not None}
         https_redirects = frozenset(line.https_redirects or ())
         if line.https_redirects is None and last_report is not None:

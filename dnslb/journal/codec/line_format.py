@@ -13,6 +13,7 @@ import msgspec
 
 from dnslb.compat.address_override_encoding import OverrideCopy
 from dnslb.errors import LocalError
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.facts import RecordFacts
@@ -89,8 +90,10 @@ class ReportLine(InputLine, tag="report"):
     """
     turned: dict[int, str] = {}
     """The votes that changed, by monitor index."""
+    reasons: dict[int, Reason | None] = {}
+    """The reasons that changed, by monitor index; None removes a reason."""
     messages: dict[int, str] = {}
-    """The messages that changed, by monitor index; "" removes a message."""
+    """What format 1 has instead of ``reasons``: their texts, where "" removes one. Only read."""
     complete: bool = True
     age_s: float = 0.0
     sent_wall: float | None = None

@@ -1,7 +1,8 @@
 """The reason why a health check failed, warned or was inconclusive, and its display text.
 
 Decisions use the fields of a `Reason`, never its text, so the text here can be reworded freely. The
-wire format is defined in `dnslb.compat.reasons`.
+fields are sent to agents and members, and stored in the journal. The Go programs get the text of
+`dnslb.sources.receiver.reason_text`.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
-from dnslb.model.sanitize_text import sanitize_message
+from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message, to_printable, truncate
 
 ReasonKind = Literal[
     "other",  # any other reason; `Reason.detail` has the whole text
@@ -76,10 +77,7 @@ LIMITER_ADVICE = (
     "if that is a rate limit or a ban, exempt the agents from it; if the status is normal, set "
     "expect to accept it"
 )
-"""Ends the reason for a response that a limiter may have given.
-
-That reason has no kind or cause of its own, because older members could not decode one.
-"""
+"""Ends the reason for a response that a limiter may have given."""
 
 
 class Reason(NamedTuple):
@@ -112,6 +110,19 @@ class Reason(NamedTuple):
         """Whether a rate limit may cause this. nginx's ``limit_req`` returns 503 by default."""
         return self.status in (429, 503)
 
+    def sanitized(self, length_max: int = MESSAGE_LENGTH_MAX) -> Reason:
+        """Return this reason with printable texts of at most ``length_max`` characters in all.
+
+        Use it for each reason that is sent, stored or received.
+        """
+        all_text = self.leads_to + self.redirected_to + self.detail
+        if len(all_text) <= length_max and all_text.isprintable():
+            return self
+        leads_to = _clip(self.leads_to, length_max)
+        redirected_to = _clip(self.redirected_to, length_max - len(leads_to))
+        detail = _clip(self.detail, length_max - len(leads_to) - len(redirected_to))
+        return self._replace(detail=detail, leads_to=leads_to, redirected_to=redirected_to)
+
     def __str__(self) -> str:
         text = _REASON_TEXTS[self.kind].format(status=self.status, leads_to=self.leads_to)
         if self.cause is not None:
@@ -119,6 +130,11 @@ class Reason(NamedTuple):
         if self.redirected_to:
             text = f"redirected to {self.redirected_to}: {text}"
         return sanitize_message(text + self.detail)
+
+
+def _clip(text: str, length_max: int) -> str:
+    """Shorten a text and make it printable. Unlike `sanitize_message`, keep a leading space."""
+    return to_printable(truncate(text, length_max)) if length_max else ""
 
 
 def join_cause(text: str, cause: str) -> str:

@@ -19,7 +19,6 @@ from typing import Literal, TypeVar, get_args
 
 import msgspec
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
 from dnslb.model.balancers.limits import GO_HEALTHD_BODY_BYTES_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -32,6 +31,7 @@ from dnslb.model.checks.service_protocols import Role, service_for_scheme
 from dnslb.model.cname import CnameCheck
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 
 MONITORS_MEDIA_TYPE = "application/vnd.dnslb.monitors+json"
 RECHECK_MEDIA_TYPE = "application/vnd.dnslb.doubts+json"

@@ -10,7 +10,6 @@ import random
 from collections.abc import Callable, Iterator
 from itertools import repeat
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.decide.health.damping import FlapDamper
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -19,6 +18,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.votes.health import VOTE_STATES
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.schedule import CheckScheduler
+from dnslb.sources.receiver.reason_text import decode_reason
 
 HOUR_S = 3600.0
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))

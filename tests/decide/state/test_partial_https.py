@@ -2,9 +2,9 @@
 
 import pytest
 
-from dnslb.compat.reasons import encode_reason
 from dnslb.compat.stored_state import decode_auto_checks, encode_auto_checks
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.sources.receiver.reason_text import encode_reason
 from tests.decide.auto_check_servers import (
     REDIRECT_MESSAGE,
     REFUSED_MESSAGE,

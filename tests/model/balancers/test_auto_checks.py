@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.auto_checks import (
     NOT_DEFAULT_PAGE_PATTERN,
     OK_RANGES,
@@ -26,6 +25,7 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
+from dnslb.sources.receiver.reason_text import decode_reason
 
 NAME = "www.example.org"
 EXTERNAL_REDIRECT_ERROR = (

@@ -9,7 +9,6 @@ from typing import Self
 
 import trio
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
@@ -17,6 +16,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
+from dnslb.sources.receiver.reason_text import decode_reason
 from tests.fake_clock import FakeClock
 
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
@@ -13,6 +12,7 @@ from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
 from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_DELAY_S, NEVER, Probe
 from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NOT_CHECKED_YET, STALE_RESULT
+from dnslb.sources.receiver.reason_text import decode_reason
 
 FAILURE_RESULT = CheckResult(False, decode_reason("connection reset"))
 LOCAL_ERROR_RESULT = inconclusive("no file descriptor left")

@@ -7,7 +7,6 @@ from typing import get_args
 import pytest
 
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import FailureCause, Reason
 from dnslb.model.checks.monitor import Monitor
@@ -15,6 +14,7 @@ from dnslb.model.checks.response_origin import OriginSign
 from dnslb.model.votes.health import UP
 from dnslb.sources.prober.origin_tracker import STATIC_FILE_ALERT_S, OriginTracker
 from dnslb.sources.receiver.codec import WireMonitors, encode_statuses, parse_monitors
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
 MONITORS = MonitorList((MONITOR,), (0,))

@@ -9,7 +9,6 @@ from collections import Counter
 
 import pytest
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -33,6 +32,7 @@ from dnslb.sources.prober.scheduling.schedule import (
     CheckScheduler,
 )
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NO_RESPONSE_YET, NOT_CHECKED_YET
+from dnslb.sources.receiver.reason_text import decode_reason
 from tests.reasons import reason_texts
 from tests.sources.prober.schedule_sim import (
     FakeRunningCheck,

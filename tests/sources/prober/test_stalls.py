@@ -16,7 +16,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events_and_actions import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_THRESHOLD_S, Report
@@ -24,6 +23,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
+from dnslb.sources.receiver.reason_text import decode_reason
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.fake_clock import FakeClock
 

@@ -23,6 +23,7 @@ from dnslb.election.raft.peers.report_relay import ReportRelay
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from dnslb.net.watchable import Watchable
@@ -104,6 +105,14 @@ async def test_presumptions_do_not_count_towards_the_limit_on_messages(
     report = make_report("a", bytes([DOWN] * count), monitors=monitors, reasons=reasons)
     (received_report,) = await relay_report(report, monitors)
     assert (received_report.votes, received_report.reasons) == (report.votes, reasons)
+
+
+async def test_reason_is_relayed_with_its_fields_and_as_printable_text(
+    autojump_clock: Clock,
+) -> None:
+    reasons = {0: Reason("other", "timed out, it says"), 1: Reason("certificate", " a\nb", 403)}
+    (received_report,) = await relay_report(make_report("a", reasons=reasons), MONITORS)
+    assert received_report.reasons == {0: reasons[0], 1: Reason("certificate", " a b", 403)}
 
 
 async def test_agent_timestamp_is_relayed_as_an_age(autojump_clock: Clock) -> None:
@@ -366,7 +375,9 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     check.
     """
     ids_message = MonitorIdsMessage((MONITOR_1.id,) * ENDPOINTS_MAX)
-    reasons_by_index = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
+    text = "\U0001f600" * 200
+    reason = Reason("external-redirect", text, 302, text, text, "intermediate-certificate")
+    reasons_by_index = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), reason.sanitized())
     largest_report = RelayedReport(
         "a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons_by_index
     )

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.compat.reasons import decode_reason
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
@@ -17,6 +16,7 @@ from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import parse_monitors
+from dnslb.sources.receiver.reason_text import decode_reason
 from tests.reasons import health_and_message
 from tests.sources.prober import http_check_paths
 from tests.sources.statuses import HTTP_MONITOR, make_wire_monitors

@@ -8,13 +8,13 @@ import pytest
 import trio
 
 from dnslb.cli.check import endpoints as endpoint_trial
-from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.receiver.reason_text import decode_reason
 from tests.sources.prober import endpoints, http_check_paths
 
 FAILED_RESULT = CheckResult(False, decode_reason("SERVFAIL"))

@@ -6,13 +6,13 @@ import pytest
 import trio
 import trustme
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS
 

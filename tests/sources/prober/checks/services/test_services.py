@@ -17,7 +17,6 @@ import pytest
 import trio
 import trustme
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, Role, Service
@@ -27,6 +26,7 @@ from dnslb.sources.prober.checks.service_base import ServerStates, server_key
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.services.scripted_servers import (

@@ -1,8 +1,7 @@
-"""A `Reason` as the ``Message`` of an agent's status, in a relayed report and in the journal.
+"""A `Reason` as the ``Message`` of a status in the Go programs' format, which carries only text.
 
-These formats carry only text, and release 0.3.0 makes decisions by searching it. The phrases here
-are therefore a wire format: never reword them. Operators read the text of
-`dnslb.model.checks.check_failure_reason`.
+Journals of format 1 have the same text. The phrases here are therefore a data format: never reword
+them. Operators read the text of `dnslb.model.checks.check_failure_reason`.
 
     message = ["redirected to " URL ": "] phrase [[": "] cause] detail
 
@@ -29,18 +28,17 @@ _REASON_PHRASES: Mapping[ReasonKind, str] = {
     # This phrase must come after the longer ones that begin with it.
     "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
-    "connect-only": "connection only: ",  # since 0.4.0
-    "login-refused": "the check's login is refused",  # since 0.4.0
-    "service-error": "passes despite the error ",  # ordinary text to 0.4.0 and earlier
-    "unresolved": "does not resolve: ",  # since 0.4.0
-    "wrong-role": "the Redis server is a ",  # ordinary text to 0.4.0
-    "presumed": "presumed down",  # ordinary text to 0.9.0 and earlier
+    "connect-only": "connection only: ",
+    "login-refused": "the check's login is refused",
+    "service-error": "passes despite the error ",
+    "unresolved": "does not resolve: ",
+    "wrong-role": "the Redis server is a ",
+    "presumed": "presumed down",
     "not-checked": "not checked: ",
-    "unsupported": "the Go healthagent cannot run this check",  # ordinary text to 0.5.0 and earlier
+    "unsupported": "the Go healthagent cannot run this check",
     "other": "",  # The empty phrase must come last, because it matches any text.
 }
 _KINDS = {phrase: kind for kind, phrase in _REASON_PHRASES.items()}
-# The text for each failure cause. Older releases show it as part of the reason's detail.
 _CAUSE_PHRASES: Mapping[FailureCause, str] = {
     "client-certificate": "the server requires a client certificate",
     "http2": "the server speaks only HTTP/2",
@@ -58,7 +56,7 @@ _MESSAGE_PATTERN = re.compile(
 
 @clearable_cache(4096)
 def encode_reason(reason: Reason) -> str:
-    """Encode a `Reason` as the text message that every release understands."""
+    """Encode a `Reason` as a text message."""
     if reason.kind == "status":
         phrase = f"status code is `{reason.status}`"
     elif reason.kind == "external-redirect":
@@ -77,7 +75,7 @@ def encode_reason(reason: Reason) -> str:
 
 @clearable_cache(4096)
 def decode_reason(message: str) -> Reason:
-    """Parse a message from any release into a `Reason`, even if it was truncated."""
+    """Parse a message into a `Reason`, even if it was truncated."""
     match = _MESSAGE_PATTERN.match(message)
     assert match is not None, "the phrase of the kind 'other' is empty"
     detail = message[match.end() :]

@@ -1,17 +1,16 @@
-"""The messages that agents, members and journals of all releases exchange.
+"""The reasons as text, in the Go programs' format and in journals of format 1.
 
 The strings in this file are wire formats. Do not update them when a message is reworded.
 """
 
 from __future__ import annotations
 
-import re
 from typing import get_args
 
 import pytest
 
-from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.checks.check_failure_reason import Reason, ReasonKind
+from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 
 URL = "https://www.example.org:8443/a"
 LOGIN_URL = "https://login.example.com"
@@ -42,21 +41,6 @@ REASONS_BY_MESSAGE = {
     "not checked: no route": Reason("not-checked", "no route"),
     "the Go healthagent cannot run this check": Reason("unsupported"),
 }
-KINDS_BY_0_3_0_PATTERN = {
-    r"status code is `\d{3}`": {"status", "external-redirect"},
-    r"status code is `\d{3}`: it leads to \w+://[^,\s]+": {"external-redirect"},
-    "it shows the first page of a new web server": {"default-page"},
-    "the answer does not match the expression": {"no-match"},
-    "the answer is not HTTP": {"not-http"},
-    "certificate: ": {"certificate", "certificate-name", "certificate-expired"},
-    "certificate: .*host name": {"certificate-name"},
-    "certificate: .*expired": {"certificate-expired"},
-    "timed out": {"timeout"},
-    r"^exit 1 \(warning\)$": {"warning"},
-    "^not checked: ": {"not-checked"},
-}
-"""What that release looks for in a message, and the kinds that it must find it in. Earlier releases
-only display messages."""
 
 
 def test_every_kind_has_a_pinned_message() -> None:
@@ -67,18 +51,6 @@ def test_every_kind_has_a_pinned_message() -> None:
 def test_messages_keep_their_spelling_in_both_directions(message: str, reason: Reason) -> None:
     assert encode_reason(reason) == message
     assert decode_reason(message) == reason
-
-
-@pytest.mark.parametrize(("pattern", "expected_kinds"), KINDS_BY_0_3_0_PATTERN.items())
-def test_release_0_3_0_recognises_exactly_the_intended_kinds(
-    pattern: str, expected_kinds: set[str]
-) -> None:
-    matched_kinds = {
-        reason.kind
-        for reason in REASONS_BY_MESSAGE.values()
-        if re.search(pattern, encode_reason(reason))
-    }
-    assert matched_kinds == expected_kinds
 
 
 def test_truncated_message_is_relayed_unchanged() -> None:
