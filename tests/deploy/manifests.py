@@ -15,9 +15,12 @@ import yaml
 
 from tests.programs import require_program
 from tests.repository import ROOT
+from tests.system.upgrades.releases import PREVIOUS_RELEASE
 
 MANIFESTS_DIR = ROOT / "docs/deploy/kubernetes"
 CHART_DIR = ROOT / "docs/deploy/helm/dnslb"
+PREVIOUS_CHART = ROOT / f"tests/deploy/charts/dnslb-{PREVIOUS_RELEASE}.tgz"
+"""The chart of the previous release, made by `helm package`."""
 DEPLOYMENT_MODES = ("raft", "raft-with-agents", "lease")
 Manifest = dict[str, Any]
 _ENV_REFERENCE_PATTERN = re.compile(r"\$\((\w+)\)")

@@ -135,7 +135,7 @@ def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
 
 @pytest.mark.parametrize(
     ("setting", "has_token"),
-    [("discovery=null", False), ("discovery.nodes=true,rbac.create=false", True)],
+    [("discovery.nodes=false", False), ("discovery.nodes=true,rbac.create=false", True)],
 )
 def test_token_without_roles_is_mounted_only_on_request(setting: str, has_token: bool) -> None:
     objects = render_chart("--set", setting)

@@ -9,13 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.manifests import CHART_DIR, Pod
+from tests.deploy.manifests import CHART_DIR, PREVIOUS_CHART, Pod
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 pytestmark = pytest.mark.slow
 
-RELEASED_CHARTS_DIR = Path(__file__).with_name("charts")
-"""The charts of earlier releases, made by `helm package`."""
 WORKLOAD_KIND_BY_ELECTION = {"raft": "StatefulSet", "k8s": "Deployment"}
 
 
@@ -72,28 +70,12 @@ def create_volume_claim(kube_namespace: KubeNamespace, pod: str) -> None:
 @pytest.mark.parametrize(
     ("election", "reuse_flag"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
 )
-@pytest.mark.parametrize(
-    "chart_version",
-    [
-        pytest.param("0.3.0", marks=pytest.mark.long),
-        pytest.param("0.4.0", marks=pytest.mark.long),
-        pytest.param("0.5.0", marks=pytest.mark.long),
-        pytest.param("0.6.0", marks=pytest.mark.long),
-        pytest.param("0.7.0", marks=pytest.mark.long),
-        pytest.param("0.8.0", marks=pytest.mark.long),
-        pytest.param("0.9.0", marks=pytest.mark.long),
-        pytest.param("0.10.0", marks=pytest.mark.long),
-        "0.11.0",
-    ],
-)
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
-    kube_namespace: KubeNamespace, election: str, reuse_flag: str, chart_version: str
+    kube_namespace: KubeNamespace, election: str, reuse_flag: str
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy_chart(
-        kube_namespace, "--set", values, chart=RELEASED_CHARTS_DIR / f"dnslb-{chart_version}.tgz"
-    )
+    deploy_chart(kube_namespace, "--set", values, chart=PREVIOUS_CHART)
     old_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     deploy_chart(kube_namespace, reuse_flag)
     new_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
@@ -102,25 +84,6 @@ def test_upgrade_from_the_previous_chart_keeps_the_workload(
         old_workload["spec"],
     )
     assert (kube_namespace.get("Role", "dnslb") is not None) == (election == "k8s")
-
-
-def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(
-    kube_namespace: KubeNamespace,
-) -> None:
-    """Only client-side apply accepted that; it is what Helm 3 always uses."""
-    has_flag = "--server-side" in kube_namespace.run("helm", "upgrade", "--help").stdout
-    flags = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
-    deploy_chart(
-        kube_namespace,
-        *flags,
-        *["--server-side=false"] * has_flag,
-        chart=RELEASED_CHARTS_DIR / "dnslb-0.3.0.tgz",
-    )
-    deploy_chart(kube_namespace, *flags)
-    assert (
-        Pod(kube_namespace.get("StatefulSet", "dnslb"), "dnslb-0").build_environ({})["LISTEN"]
-        == "::"
-    )
 
 
 def test_chart_version_with_build_metadata_installs(

@@ -20,22 +20,16 @@ groups:
           dnslb_lease_held == 1
           or (dnslb_leader_known == 1
           and on (job, instance) dnslb_dry_run == 0
-          and on (job, instance) dnslb_incidents
           unless on (job) max_over_time(dnslb_lease_held[30s]) == 1
           unless on (job) max_over_time(dnslb_leader[30s]) == 1)
 
-      # The incidents that are reported now: the cluster's, and those about an instance itself. For
-      # a leader of release 0.4.0, which exports no incidents, its alerts are used instead.
+      # The incidents that are reported now: the cluster's, and those about an instance itself.
       - record: instance:dnslb_incident:reported
         expr: >-
           group by (job, instance, incident, scope, severity, kind, title, subject, cause) (
           label_replace(dnslb_incident{scope="instance"}
           or dnslb_incident and on (job, instance) instance:dnslb_reporter:present,
-          "incident", "$1", "id", "(.*)")
-          or label_join(dnslb_alerts{severity="critical"} and dnslb_alerts offset 10s
-          or dnslb_alerts and dnslb_alerts offset 1m, "incident", "/", "kind", "subject")
-          and on (job, instance) dnslb_lease_held == 1
-          unless on (job, instance) dnslb_incidents)
+          "incident", "$1", "id", "(.*)"))
 
       # One series per open incident, which keeps the labels that it first had. An incident does
       # not resolve while the instance that could report it is missing or has only just started,

@@ -24,7 +24,6 @@ from tests.repository import ROOT
 from tests.system.ports import free_port
 
 RULES_FILE = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
-OLD_RULES_FILE = Path(__file__).with_name("dnslb-0.4.0.rules.yml")
 DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
 MANUAL = ROOT / "docs/install/README.md"
 
@@ -122,7 +121,6 @@ class Prometheus(_ServerProcess):
         directory: Path,
         ports: Iterable[int],
         alertmanager: Alertmanager | None,
-        rules_file: Path = RULES_FILE,
         **settings: object,
     ) -> None:
         config = load_manual_example("prometheus.yml") | settings
@@ -133,7 +131,7 @@ class Prometheus(_ServerProcess):
             [alertmanager.address] if alertmanager else []
         )
         directory.mkdir()
-        shutil.copy(rules_file, directory / config["rule_files"][0])
+        shutil.copy(RULES_FILE, directory / config["rule_files"][0])
         super().__init__("prometheus", directory, config, "--storage.tsdb.path=data")
 
     def call_api(self, path: str, **parameters: object) -> Any:

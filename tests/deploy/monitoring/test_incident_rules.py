@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from dnslb.api.alert_kinds import Kind
-from tests.deploy.monitoring.servers import OLD_RULES_FILE, RULES_FILE
+from tests.deploy.monitoring.servers import RULES_FILE
 from tests.deploy.monitoring.timelines import (
     STEP_S,
     TimelinesBySeries,
@@ -180,7 +180,7 @@ def test_texts_follow_the_incident_and_say_when_nothing_reports_it(tmp_path: Pat
         ("Now: outage (api) in dnslb", "Cause: api."),
         ("State unknown: outage (www) in dnslb", "Nothing reports it now. When it began: at first"),
     ]
-    annotations = load_alerting_rules(RULES_FILE)["DnslbOutage"]["annotations"]
+    annotations = load_alerting_rules()["DnslbOutage"]["annotations"]
     annotations["manual"] = "docs/reference/alerts.md#outage"
     labels = {"job": "dnslb", "severity": "critical", "incident": "i1"}
     checks = [
@@ -399,25 +399,6 @@ def test_failure_without_a_majority_of_agents_pages_again(tmp_path: Path) -> Non
     assert_alerts(tmp_path, timeline_by_series, {page: "111-", CLIENTS_ALERT: "-11-"})
 
 
-def test_leader_of_release_040_pages_by_its_alerts(tmp_path: Path) -> None:
-    timeline_by_series = member_timelines("a", "1111111111")
-    del timeline_by_series[series_name("dnslb_incidents")]
-    timeline_by_series[
-        series_name("dnslb_alerts", kind="outage", severity="critical", subject="www")
-    ] = "-1-111----"
-    timeline_by_series[
-        series_name("dnslb_alerts", kind="journal", severity="warning", subject="j")
-    ] = "-11111111-"
-    warning = alert_labels(
-        "DnslbWarns", "warning", incident="journal/j", kind="journal", subject="j"
-    )
-    assert_alerts(
-        tmp_path,
-        timeline_by_series,
-        {OUTAGE_ALERT.replace("i1", "outage/www"): "----11----", warning: "-------11-"},
-    )
-
-
 @pytest.mark.parametrize("severity", ["critical", "warning"])
 def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> None:
     """Each kind gets a job of its own.
@@ -463,10 +444,10 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
         ("DnslbFrozen", "frozen", "www", "lb"),
     ],
 )
-def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
+def test_rule_has_its_routing_labels_and_gives_the_cause(
     tmp_path: Path, name: str, kind: str, subject: str, label_names: str
 ) -> None:
-    rule = load_alerting_rules(RULES_FILE)[name]
+    rule = load_alerting_rules()[name]
     severity = rule["labels"]["severity"]
     label_values = {"kind": kind, "title": "t", "subject": subject, "agent": "x", "lb": "www"}
     label_values |= {"zone": "example.org", "server": "ns1"}
@@ -489,7 +470,7 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
     tmp_path: Path, subject: str, summary: str
 ) -> None:
     labels = {"kind": "no-zone", "title": "zone not found", "subject": subject}
-    annotations = load_alerting_rules(RULES_FILE)["DnslbNeedsSomebody"]["annotations"] | {
+    annotations = load_alerting_rules()["DnslbNeedsSomebody"]["annotations"] | {
         "summary": f"{summary} (dnslb)",
         "description": "First reported by a. When it began: {{ text }}",
         "runbook": "Run `dnslbctl status` to see each alert and its next step.",
@@ -510,17 +491,9 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
     run_promtool(tmp_path, timeline_by_series, alert_rule_test=[alert_test])
 
 
-def load_alerting_rules(path: Path) -> dict[str, Any]:
-    (group,) = yaml.safe_load(path.read_text())["groups"]
+def load_alerting_rules() -> dict[str, Any]:
+    (group,) = yaml.safe_load(RULES_FILE.read_text())["groups"]
     return {rule["alert"]: rule for rule in group["rules"] if "alert" in rule}
-
-
-def test_every_rule_of_040_keeps_its_name_and_severity() -> None:
-    old_severities, new_severities = (
-        {name: rule["labels"]["severity"] for name, rule in load_alerting_rules(path).items()}
-        for path in (OLD_RULES_FILE, RULES_FILE)
-    )
-    assert old_severities.items() <= new_severities.items()
 
 
 @pytest.mark.parametrize(
@@ -540,7 +513,7 @@ def test_summary_says_that_clients_are_affected_only_while_alerts_fire(
         series_name("dnslb_incident_worsened", id="i1"): "11",
         series_name("dnslb_incident_update", id="i1", headline=headline, cause="why"): "11",
     }
-    annotations = load_alerting_rules(RULES_FILE)["DnslbClientsAffected"]["annotations"]
+    annotations = load_alerting_rules()["DnslbClientsAffected"]["annotations"]
     alert = {
         "exp_labels": {"job": "dnslb", "severity": "critical", "incident": "i1"},
         "exp_annotations": annotations | {"summary": summary, "description": "why"},

@@ -13,7 +13,6 @@ import pytest
 
 from tests.deploy.monitoring.servers import (
     DASHBOARD_FILE,
-    OLD_RULES_FILE,
     Alertmanager,
     Prometheus,
     WebhookReceiver,
@@ -198,22 +197,6 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     assert [title for title, series in results_by_panel.items() if not series] == [
         "Name server lag"
     ]
-
-
-def test_copy_of_the_rules_of_040_still_pages(monitoring_stack: MonitoringStack) -> None:
-    harness, port = start_instance(monitoring_stack)
-    for endpoint in harness.endpoints:
-        endpoint.down()
-    fast_evaluation_config = {"global": {"evaluation_interval": "1s"}}
-    old_prometheus = Prometheus(
-        monitoring_stack.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation_config
-    )
-    with closing(old_prometheus):
-        monitoring_stack.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
-        (alert_labels,) = old_prometheus.query('ALERTS{alertstate="firing"}')
-        assert old_prometheus.fetch_rule_errors() == []
-    assert (alert_labels["alertname"], alert_labels["severity"]) == ("DnslbOutage", "critical")
-    assert (alert_labels["kind"], alert_labels["subject"]) == ("outage", "www.example.org")
 
 
 @pytest.mark.long

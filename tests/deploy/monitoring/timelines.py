@@ -43,7 +43,6 @@ def member_timelines(
         "dnslb_leader": lease_timeline,
         "dnslb_leader_known": leader_known_timeline or lease_timeline,
         "dnslb_dry_run": zero_timeline,
-        "dnslb_incidents": zero_timeline,
     }
     return {
         series_name(name, instance, job): timeline for name, timeline in timeline_by_metric.items()

@@ -6,10 +6,9 @@ chart's of the same name, because server-side apply (Helm 4) rejects duplicates.
 {{- range $extra -}}
 {{- $_ := set $replacements .name . -}}
 {{- end -}}
-{{- $duplicated := include "dnslb.duplicatedEnv" . | fromYamlArray -}}
 {{- $env := list -}}
 {{- range include "dnslb.defaultEnv" . | fromYamlArray -}}
-{{- if or (not (hasKey $replacements .name)) (has .name $duplicated) -}}
+{{- if not (hasKey $replacements .name) -}}
 {{- $env = append $env . -}}
 {{- else if eq .name "POD_NAME" -}}
 {{- /* It stays first: $(POD_NAME) is expanded only in later variables. */ -}}
@@ -18,24 +17,6 @@ chart's of the same name, because server-side apply (Helm 4) rejects duplicates.
 {{- end -}}
 {{- end -}}
 {{- concat $env $extra | toYaml -}}
-{{- end }}
-
-{{/* Names that the installed workload has twice, as chart 0.3.0 rendered them; the last one wins. They
-are kept, because a client-side patch that removes one of two entries removes both. */}}
-{{- define "dnslb.duplicatedEnv" -}}
-{{- $kind := eq .Values.election "raft" | ternary "StatefulSet" "Deployment" -}}
-{{- $installed := lookup "apps/v1" $kind .Release.Namespace (include "dnslb.name" .) -}}
-{{- $seen := list -}}
-{{- $duplicated := list -}}
-{{- range dig "spec" "template" "spec" "containers" list $installed -}}
-{{- range eq .name "dnslb" | ternary .env list -}}
-{{- if has .name $seen -}}
-{{- $duplicated = append $duplicated .name -}}
-{{- end -}}
-{{- $seen = append $seen .name -}}
-{{- end -}}
-{{- end -}}
-{{- toYaml $duplicated -}}
 {{- end }}
 
 {{/* Settings are environment variables, so that `dnslb plan` and other commands run with

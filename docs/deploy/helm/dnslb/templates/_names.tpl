@@ -35,10 +35,9 @@ app.kubernetes.io/component: {{ . | quote }}
 {{- .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "dnslb.name" .) "default") -}}
 {{- end }}
 
-{{/* Non-empty if dnslb discovers endpoints or names in this cluster. `helm upgrade --reuse-values` from a
-chart without `discovery` leaves that value unset. */}}
+{{/* Non-empty if dnslb discovers endpoints or names in this cluster. */}}
 {{- define "dnslb.discovers" -}}
-{{- if .Values.discovery | default dict | values | compact }}true{{ end -}}
+{{- if .Values.discovery | values | compact }}true{{ end -}}
 {{- end }}
 
 {{- define "dnslb.lock" -}}

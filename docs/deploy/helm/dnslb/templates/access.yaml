@@ -12,8 +12,7 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
-{{- /* `helm upgrade --reuse-values` from a chart without `rbac` leaves it unset. */}}
-{{- if and (eq .Values.election "k8s") (dig "create" true (.Values.rbac | default dict)) }}
+{{- if and (eq .Values.election "k8s") .Values.rbac.create }}
 ---
 # Least privilege: one Lease and one ConfigMap. RBAC cannot restrict `create` by resource name.
 apiVersion: rbac.authorization.k8s.io/v1

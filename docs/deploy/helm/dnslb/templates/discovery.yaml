@@ -1,5 +1,5 @@
 {{- /* Access for the k8s:// sources of endpoints-from and of [discover] tables. */}}
-{{- if and (include "dnslb.discovers" .) (dig "create" true (.Values.rbac | default dict)) }}
+{{- if and (include "dnslb.discovers" .) .Values.rbac.create }}
 {{- /* Releases in different namespaces may have the same name, and these objects live outside the
 release's namespace. A colon cannot occur in either part. */}}
 {{- $name := printf "%s:%s:discovery" (include "dnslb.name" .) .Release.Namespace }}
