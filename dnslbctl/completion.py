@@ -171,7 +171,7 @@ def candidates_of_kind(kind: str, api_get: Get) -> dict[str, str]:
 
 def _endpoint_candidates(api_get: Get) -> dict[str, str]:
     endpoints = api_get("/endpoints").value
-    site_candidates = {f"site:{e['site']}": "" for e in endpoints if e.get("site")}
+    site_candidates = {f"site:{e['site']}": "" for e in endpoints if e["site"]}
     checks = {e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints}
     return site_candidates | _server_candidates(endpoints) | checks
 
@@ -200,7 +200,7 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
     "names": lambda api_get: {e["lb"]: "" for e in api_get("/endpoints").value},
     "members": lambda api_get: {m["id"]: m["role"] for m in api_get("/members").value},
     "members at": lambda api_get: {m["address"]: m["id"] for m in api_get("/members").value},
-    "sites": lambda api_get: {e["site"]: "" for e in api_get("/endpoints").value if e.get("site")},
+    "sites": lambda api_get: {e["site"]: "" for e in api_get("/endpoints").value if e["site"]},
     "scopes": lambda api_get: (
         {e["lb"]: "name" for e in api_get("/endpoints").value}
         | {zone["name"]: "zone" for zone in api_get("/status").value["zones"]}

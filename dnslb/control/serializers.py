@@ -42,7 +42,6 @@ from dnslb.model.views.status import (
     Status,
     ZoneView,
 )
-from dnslb.model.votes.availability import AvailabilityStats
 from dnslb.model.votes.health import UNKNOWN, Report
 
 UNHEALTHY_SHOWN_MAX = 20
@@ -382,25 +381,6 @@ def change_message(change: ChangeView) -> messages.Change:
     if change.state == "held" and change.dropped:
         message["rejected"] = True
     return message
-
-
-def availability_message(stats: AvailabilityStats) -> messages.Availability:
-    uptime_ratio = stats.uptime_ratio
-    withdrawal_s = stats.median_withdrawal_s
-    return {
-        "lb": stats.lb,
-        "endpoint": stats.endpoint.removesuffix(f"={stats.address}") or None,
-        "address": stats.address or None,
-        "available": None if uptime_ratio is None else round(uptime_ratio, 6),
-        "up_seconds": round(stats.up_s, 3),
-        "down_seconds": round(stats.down_s, 3),
-        "unknown_seconds": round(stats.unknown_s, 3),
-        "outages": stats.outages,
-        "longest_outage_seconds": round(stats.longest_outage_s, 3),
-        "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
-        "covers_since": time_or_none(stats.covers_since),
-        "withdrawal_seconds_max": max((round(s, 3) for s in stats.withdrawals_s), default=None),
-    }
 
 
 def override_list_entry(override: Override, status: Status) -> messages.StandingOrder:

@@ -73,7 +73,7 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
 def incident_texts(status: messages.Status) -> list[tuple[str, str]]:
     """Return a text and its tone for each open incident, beginning with its id."""
     texts = []
-    for incident in status.get("incidents", ()):
+    for incident in status["incidents"]:
         text = sanitize(f"{incident['id']} {incident['title']}")
         if incident["ended"] is None:
             texts.append((text, SEVERITY_STYLES[incident["severity"]][2]))

@@ -57,25 +57,24 @@ def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]
     name: Cell = (sanitize(row["lb"]), "bold")
     if endpoint is not None:
         name = f"  {sanitize(endpoint_name(row['address'] or '', endpoint if is_shared else ''))}"
-    # A daemon of 0.7.0 or earlier does not separate maintenance.
-    outage_count = row.get("in_service_outages", row["outages"])
-    available = row.get("in_service_available", row["available"])
-    maintenance_s = row.get("maintenance_seconds", 0.0)
+    outage_count = row["in_service_outages"]
+    available = row["in_service_available"]
+    maintenance_s = row["maintenance_seconds"]
     return (
         name,
         availability_cell(available, maintenance_s),
         (str(outage_count), "warn" if outage_count else ""),
-        duration_cell(row.get("in_service_longest_outage_seconds", row["longest_outage_seconds"])),
-        duration_cell(row.get("in_service_down_seconds", row["down_seconds"])),
+        duration_cell(row["in_service_longest_outage_seconds"]),
+        duration_cell(row["in_service_down_seconds"]),
         duration_text(maintenance_s) if maintenance_s else "",
-        duration_cell(row.get("in_service_unknown_seconds", row["unknown_seconds"])),
+        duration_cell(row["in_service_unknown_seconds"]),
     )
 
 
 def _needs_ipv4_row(row: messages.Availability) -> bool:
     """Return whether IPv4 has been down, or unknown for longer than the name's own row shows."""
-    extra_unknown_s = (row.get("ipv4_unknown_seconds") or 0.0) - row["unknown_seconds"]
-    return bool(row.get("ipv4_outages")) or extra_unknown_s >= _IPV4_UNKNOWN_S_MIN
+    extra_unknown_s = (row["ipv4_unknown_seconds"] or 0.0) - row["unknown_seconds"]
+    return bool(row["ipv4_outages"]) or extra_unknown_s >= _IPV4_UNKNOWN_S_MIN
 
 
 def _ipv4_cells(row: messages.Availability) -> Sequence[Cell]:
@@ -96,7 +95,7 @@ def _withdrawal_cell(row: messages.Availability, label: str) -> str:
     if row["withdrawal_seconds"] is None:
         return ""
     text = label + duration_text(row["withdrawal_seconds"])
-    longest_s = row.get("withdrawal_seconds_max")
+    longest_s = row["withdrawal_seconds_max"]
     return text if longest_s is None else f"{text}, max {duration_text(longest_s)}"
 
 

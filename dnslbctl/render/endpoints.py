@@ -114,7 +114,7 @@ def _label_folds(
 
 def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:
     """Return how many minutes the history column shows, or 0 if there is no history."""
-    if not any(endpoint.get("history", "").strip("?") for endpoint in endpoints):
+    if not any(endpoint["history"].strip("?") for endpoint in endpoints):
         return 0
     return 15 if terminal.width is None or terminal.width >= 100 else 8
 
@@ -230,7 +230,7 @@ def namer(
         label = endpoint["address"]
         if with_servers and "server_name" in endpoint:
             (label,) = server_labels([label], {label: endpoint["server_name"]})
-        return endpoint_name(label, check, endpoint.get("site"))
+        return endpoint_name(label, check, endpoint["site"])
 
     return label_endpoint
 

@@ -24,7 +24,7 @@ def filter_endpoints(
     An empty filter matches everything. Raises `Refused` for a site that has no endpoints.
     """
     sites = [site.casefold().removeprefix(SITE_PREFIX) for site in sites]
-    names = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
+    names = {site.casefold() for endpoint in endpoints if (site := endpoint["site"])}
     for site in sites:
         if site not in names:
             names_text = ", ".join(sorted(names))
@@ -34,7 +34,7 @@ def filter_endpoints(
         endpoint
         for endpoint in endpoints
         if (not states or not _matching_state_filters(endpoint).isdisjoint(states))
-        and (not sites or (endpoint.get("site") or "").casefold() in sites)
+        and (not sites or (endpoint["site"] or "").casefold() in sites)
     ]
 
 
@@ -92,7 +92,7 @@ def endpoint_urgency(endpoint: messages.Endpoint) -> int:
         is_published=endpoint["published"],
         is_overridden=endpoint["override"] is not None,
         has_down_vote=any(vote["vote"] == "down" for vote in endpoint["votes"].values()),
-        is_settled=endpoint.get("settles_at") is None,
+        is_settled=endpoint["settles_at"] is None,
     )
 
 
@@ -100,7 +100,7 @@ _SORT_KEY_FUNCTIONS: dict[str, Callable[[messages.Endpoint], object]] = {
     "name": lambda endpoint: endpoint["lb"],
     "state": endpoint_urgency,
     "since": lambda endpoint: -from_time(endpoint["since"]),
-    "site": lambda endpoint: endpoint.get("site") or "\U0010ffff",
+    "site": lambda endpoint: endpoint["site"] or "\U0010ffff",
 }
 
 

@@ -45,7 +45,7 @@ class Occurrence(NamedTuple):
     """The server whose health changed, if that is the effect."""
     is_summary: bool = False
     listed_names: Sequence[str] = ()
-    """The names that a summary stands for. A daemon of 0.7.0 only counts them."""
+    """The names that a summary stands for. Empty if the event only counts them."""
     part: str = ""
     """What tells apart the items of one named server in one name: an address or a record type."""
 

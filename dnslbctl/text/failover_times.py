@@ -23,7 +23,7 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
     samples = sorted(
         (change["applied_at"] or "", seconds)
         for change in changes
-        if (seconds := change.get("failover_seconds")) is not None
+        if (seconds := change["failover_seconds"]) is not None
     )
     return [seconds for _, seconds in samples[-FAILOVER_SAMPLES_MAX:]]
 
@@ -45,14 +45,14 @@ def describe_cached_failures(
     applied_changes = (change for change in changes if change["applied_at"])
     for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
         name = change["name"]
-        expiry = change.get("cached_until")
+        expiry = change["cached_until"]
         # Keep the latest expiry: a response cached before an earlier change may have had a longer
         # TTL.
         for key in ((name, address) for address in change["before"]):
             expiries_s[key] = max(expiries_s.get(key, 0.0), from_time(expiry) if expiry else 0.0)
         if change.get("replica_cache_seconds"):
             replica_cached_names.add(name)
-        if change.get("failover_seconds") is not None:
+        if change["failover_seconds"] is not None:
             withdrawn_keys.update((name, address) for address in change["before"])
         withdrawn_keys.difference_update((name, address) for address in change["after"])
     entries = sorted((expiries_s[key], key) for key in withdrawn_keys if expiries_s[key] > now_s)

@@ -298,10 +298,11 @@ _FROZEN_STATUS = make_status(
 )
 
 
-def _availability_row(
+def availability_row(
     lb: str, endpoint: str | None, available: float | None, **fields: object
-) -> object:
-    return {
+) -> dict[str, object]:
+    """Return the row of a name with one address family, or of an endpoint without drains."""
+    row = {
         "lb": lb,
         "endpoint": endpoint,
         "address": endpoint and "192.0.2.1",
@@ -313,20 +314,28 @@ def _availability_row(
         "longest_outage_seconds": 0.0,
         "withdrawal_seconds": None,
         "covers_since": "2025-12-30T00:00:00Z",
+        "withdrawal_seconds_max": None,
         **fields,
+    }
+    keys = ("available", "down_seconds", "unknown_seconds", "outages", "longest_outage_seconds")
+    return {
+        **row,
+        "maintenance_seconds": 0.0,
+        **{f"in_service_{key}": row[key] for key in keys},
+        **{f"ipv4_{key}": None for key in keys},
     }
 
 
 _AVAILABILITY_ROWS = [
-    _availability_row("www.example.org", None, 1),
-    _availability_row(
+    availability_row("www.example.org", None, 1),
+    availability_row(
         *("www.example.org", "tcp://192.0.2.1:80", 0.999537),
         down_seconds=40.0,
         outages=2,
         longest_outage_seconds=31.5,
         withdrawal_seconds=1.25,
     ),
-    _availability_row("api.example.org", None, None, unknown_seconds=86_400.0),
+    availability_row("api.example.org", None, None, unknown_seconds=86_400.0),
 ]
 
 _UNREAD_STATUS = make_status(

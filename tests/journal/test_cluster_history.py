@@ -136,7 +136,7 @@ def test_history_response_reports_start_of_coverage(cluster) -> None:
     assert rows[0]["covers_since"] == to_time(start_wall)
 
 
-def test_unreadable_response_from_older_release_names_the_member(cluster) -> None:
+def test_unreadable_response_names_the_member(cluster) -> None:
     async def query_peers(path, parameters) -> MemberResponses:
         return MemberResponses({"m1": b'[{"id":"a"}]\n'}, {})
 
@@ -151,7 +151,8 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
 @pytest.mark.parametrize("timelines", [b'{"a.org":{"":[[0,"wrong"]]}}', b"{"])
 def test_invalid_availability_response_names_the_member(cluster, timelines: bytes) -> None:
     async def query_peers(path, parameters) -> MemberResponses:
-        reply = b'{"told":{"timelines":%s,"withdrawals":[]},"kept_since":0}' % timelines
+        health = b'{"timelines":%s,"drains":[],"withdrawals":[],"ipv4_timelines":{}}' % timelines
+        reply = b'{"told":%s,"kept_since":0,"damage":""}' % health
         return MemberResponses({"m1": zlib.compress(reply)}, {})
 
     queries = HistoryQueries(JournalArchive(cluster.directory / "m2"), query_peers)

@@ -221,7 +221,7 @@ def _check_leader(status: Status) -> None:
 
 def _describe_blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     """Return a message about the pause that blocks any of these changes, or None."""
-    providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
+    providers = {zone["name"]: zone["provider"] for zone in status["zones"]}
     names = {s for c in changes for s in covering_scopes(providers.get(c.zone, ""), c.zone, c.name)}
     for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:

@@ -77,22 +77,6 @@ def add_server_names(
             row["server_name"] = name
 
 
-def add_in_service_figures(
-    row: messages.Availability, record: HealthRecord, until_wall: float
-) -> None:
-    """Add an endpoint's figures without maintenance: those of a server with only that endpoint."""
-    figures: messages.Availability | messages.ServerAvailability = row
-    row["maintenance_seconds"] = 0.0
-    if record.drains and (servers := server_availability([record], until_wall)):
-        figures = servers[0]
-        row["maintenance_seconds"] = servers[0]["maintenance_seconds"]
-    row["in_service_available"] = figures["available"]
-    row["in_service_down_seconds"] = figures["down_seconds"]
-    row["in_service_unknown_seconds"] = figures["unknown_seconds"]
-    row["in_service_outages"] = figures["outages"]
-    row["in_service_longest_outage_seconds"] = figures["longest_outage_seconds"]
-
-
 def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition]:
     """Yield the server's state at each time when the health or drain of an endpoint changed."""
     steps: list[tuple[float, int, str | bool | None]] = []

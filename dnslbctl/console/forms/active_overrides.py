@@ -51,7 +51,7 @@ class ClearOverrideForm(PreviewedForm):
 def build_clear_form(
     key: RowKey, override: messages.EndpointOverride, model: ViewModel
 ) -> ClearOverrideForm:
-    if site := override.get("site"):
+    if site := override["site"]:
         scope = EndpointScope(f"site:{site}")
     else:
         scope = endpoint_scope(key, model)._replace(subject=override.get("subject", key[1]))
@@ -64,7 +64,7 @@ def _describe_override(
 ) -> tuple[Line, Line]:
     reason = f": {sanitize(override['reason'])}"
     summary: Line = [(sanitize(describe_override(override, model.timestamp)), "held"), (reason, "")]
-    if site := override.get("site"):
+    if site := override["site"]:
         return [(f"site {sanitize(site)}", "bold")], summary
     return [(sanitize(model.display_name(key)), "bold"), (f" of {sanitize(key[0])}", "")], summary
 
@@ -131,7 +131,7 @@ def find_drain(model: ViewModel, subject: str, lb: str | None) -> messages.Stand
 
 def active_drain_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
     """Build the form that clears or extends an endpoint's drain."""
-    site = override.get("site")
+    site = override["site"]
     subject = f"site:{site}" if site else override.get("subject", key[1])
     drain = find_drain(model, subject, key[0]) or find_drain(model, subject, None)
     delegate = build_clear_form(key, override, model)

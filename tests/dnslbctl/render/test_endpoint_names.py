@@ -6,6 +6,7 @@ from dnslbctl.render.availability import availability_page
 from dnslbctl.render.endpoints import namer
 from dnslbctl.render.events import event_line
 from dnslbctl.text.output import Terminal
+from tests.dnslbctl.sample_data import availability_row
 
 A, B = "192.0.2.1", "192.0.2.2"
 PLAIN_TERMINAL = Terminal(width=None, colour=False, unicode=False)
@@ -13,9 +14,15 @@ PLAIN_TERMINAL = Terminal(width=None, colour=False, unicode=False)
 
 def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
     rows = [
-        {"lb": "www", "address": A, "endpoint": f"http://{A}:80/", "asks": "http://www/"},
-        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:3306", "service": "mysql"},
-        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:22"},
+        {
+            "lb": "www",
+            "address": A,
+            "endpoint": f"http://{A}:80/",
+            "asks": "http://www/",
+            "site": None,
+        },
+        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:3306", "service": "mysql", "site": None},
+        {"lb": "db", "address": A, "endpoint": f"tcp://{A}:22", "site": None},
         {"lb": "db", "address": B, "endpoint": "tcp://10.0.0.2:22", "site": "fra"},
     ]
     expected_names = [A, f"{A} (mysql://{A}:3306)", f"{A} (tcp://{A}:22)", f"{B} (site fra)"]
@@ -23,12 +30,10 @@ def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
 
 
 def test_availability_omits_the_checks_that_auto_detection_discarded():
-    zero_counters = dict.fromkeys(("outages", "longest_outage_seconds", "down_seconds"), 0)
-    zero_counters |= {"lb": "www", "unknown_seconds": 5, "withdrawal_seconds": None}
     rows = [
-        {**zero_counters, "address": A, "endpoint": f"https://{A}:443/", "available": None},
-        {**zero_counters, "address": A, "endpoint": f"http://{A}:80/", "available": 1},
-        {**zero_counters, "address": B, "endpoint": f"https://{B}:443/", "available": None},
+        availability_row("www", f"https://{A}:443/", None, address=A, unknown_seconds=5),
+        availability_row("www", f"http://{A}:80/", 1, address=A, unknown_seconds=5),
+        availability_row("www", f"https://{B}:443/", None, address=B, unknown_seconds=5),
     ]
     lines = availability_page(rows, PLAIN_TERMINAL)[1:]
     assert [line.split()[:2] for line in lines] == [[A, "100"], [B, "unknown"]]
