@@ -24,7 +24,7 @@ def run(argv: Sequence[str]) -> int:
 
 def _print_sample(argv: Sequence[str]) -> int:
     usage = CONFIG_SAMPLE_PAGE.usage
-    if parse_arguments(argv, (), usage, takes_daemon_flags=False, allow_empty=True).args:
+    if parse_arguments(argv, (), usage, takes_daemon_flags=False).args:
         raise DnslbError(f"config sample takes no argument; redirect its output\nusage: {usage}")
     print(files("dnslb.config").joinpath("sample.toml").read_text(encoding="utf-8"), end="")
     return 0

@@ -48,9 +48,7 @@ def run(argv: Sequence[str]) -> int:
     if action not in handlers:
         hint = (f", not {action[:80]!r}" if action else "") + typo_hint(action, handlers)
         raise DnslbError(f"'dnslb pki' needs the subcommand init or issue{hint}")
-    arguments = parse_arguments(
-        argv[1:], OPTIONS, USAGE[action], takes_daemon_flags=False, allow_empty=True
-    )
+    arguments = parse_arguments(argv[1:], OPTIONS, USAGE[action], takes_daemon_flags=False)
     arguments.reject_repeated_options()
     handlers[action](arguments)
     return 0

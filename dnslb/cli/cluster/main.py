@@ -9,7 +9,7 @@ from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_lookup import render_help, subpages_of
-from dnslb.cli.framework.help_pages import CLUSTER_NEW_PAGE, CLUSTER_PAGE
+from dnslb.cli.framework.help_pages import CLUSTER_PAGE
 from dnslb.cli.framework.options import (
     AGENT_FLAG,
     CLUSTER_DIR_FLAG,
@@ -34,9 +34,7 @@ def run(argv: Sequence[str]) -> int:
             f"expected one of {', '.join(pages_by_subcommand)}, "
             f"{describe_value(subcommand)}{typo_hint(subcommand, pages_by_subcommand)}"
         )
-    # For compatibility, renew accepts --agent and ignores it.
-    options = CLUSTER_NEW_PAGE.options if subcommand == "renew" else page.options
-    arguments = parse_arguments(argv[1:], options, page.usage, takes_daemon_flags=False)
+    arguments = parse_arguments(argv[1:], page.options, page.usage, takes_daemon_flags=False)
     _run_subcommand(subcommand, arguments, page.usage)
     return 0
 

@@ -62,7 +62,6 @@ def parse_arguments(
     *,
     takes_daemon_flags: bool = True,
     defer_errors: bool = False,
-    allow_empty: bool = False,
 ) -> Arguments:
     """Parse the arguments of a command that has these ``options``.
 
@@ -70,7 +69,6 @@ def parse_arguments(
     - ``defer_errors``: do not reject unexpected arguments here. Positional arguments are passed
       on with the daemon's flags for `load_config` to report, and unknown flags are left to
       `Arguments.reject_unknown_flags`.
-    - ``allow_empty``: let ``--option=`` select the default, for compatibility.
 
     Raises `DnslbError` for invalid arguments.
     """
@@ -82,8 +80,6 @@ def parse_arguments(
     texts: dict[str, list[str]] = {}
     for argument in scan_arguments(argv, known_flags):
         if argument.name in by_name:
-            if argument.value == "" and allow_empty:
-                continue
             if not argument.value:
                 raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
             texts.setdefault(argument.name, []).append(argument.value)

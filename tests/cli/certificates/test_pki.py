@@ -435,10 +435,10 @@ def test_help_prints_usage(capsys: Capture) -> None:
         assert capsys.readouterr().out.startswith("usage: dnslb pki ")
 
 
-def test_an_option_without_a_value_means_its_default(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_option_without_a_value_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """0.2.0 does the same, for scripts that pass on an empty variable."""
     monkeypatch.chdir(tmp_path)
-    assert run(["pki", "init", "-dir=", "-days="]) == 0
-    assert (tmp_path / "pki" / "ca.crt").exists()
+    assert run(["pki", "init", "-dir="]) == 1
+    assert "-dir needs a value" in capsys.readouterr().err
+    assert not (tmp_path / "pki").exists()
