@@ -1,8 +1,8 @@
-"""Words the command that approves several held withdrawals."""
+"""Words the commands that approve held changes."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 SUGGESTED_ARGUMENTS_MAX = 5
 """The most ids or addresses that a suggested command lists."""
@@ -16,3 +16,9 @@ def approve_withdrawals_command(servers: Collection[str] = ()) -> str:
     if 0 < len(servers) <= SUGGESTED_ARGUMENTS_MAX:
         arguments = sorted(server.removesuffix(".") for server in servers)
     return f"dnslbctl approve --withdrawals {' '.join(arguments)}"
+
+
+def approve_step(ids: Iterable[str], alternative: str = "") -> str:
+    """Return an alert's advice to run ``dnslbctl approve`` for the held changes ``ids``."""
+    command = "dnslbctl approve " + " ".join(ids)
+    return f"{command}, {alternative}" if alternative else command

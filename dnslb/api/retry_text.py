@@ -1,7 +1,7 @@
 """Words the failure of a command's retry, when an earlier attempt may have been applied.
 
-The instance that refuses a retry does not know of the earlier attempt, and may run any release. Its
-"nothing was changed" arrives only as text, so the sender has to remove it.
+The instance that refuses a retry does not know of the earlier attempt. Its "nothing was changed"
+arrives only as text, so the sender has to remove it.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def plural(count: int, noun: str, nouns: str = "", *, grouped: bool = False) -> 
 def describe_obsolete_ids(ids: Sequence[str]) -> str:
     """Return the error for ids that no held change has.
 
-    dnslbctl recognizes the refusal of a single id by this text, also from other releases.
+    dnslbctl recognizes the refusal of a single id by this text.
     """
     noun, pronoun = ("id", "it") if len(ids) == 1 else ("ids", "they")
     return (

@@ -11,7 +11,7 @@ API_VERSION = "v1"
 PREFIX = f"/{API_VERSION}"
 
 UNKNOWN_PATH_PREFIX = "unknown path "
-"""How every release begins the error for a route that it does not have."""
+"""The start of the error for a route that the daemon does not have."""
 
 VERSION_HEADER = "Dnslb-Version"
 """Header with the daemon's program version. A response without it does not come from dnslb."""

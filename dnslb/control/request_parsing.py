@@ -60,10 +60,7 @@ def parse_command(body: bytes, issuer: str, wall_s: float) -> tuple[Command, flo
 
 
 def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp | None, float]:
-    """Return a command's id, stamp and age in seconds. Raises `Malformed` if one is invalid.
-
-    They are query parameters because older releases ignore those, but reject unknown keys.
-    """
+    """Return a command's id, stamp and age in seconds. Raises `Malformed` if one is invalid."""
     command_id = parameters.get("id", "")
     text = parameters.get("stamp")
     if not _COMMAND_ID_PATTERN.fullmatch(command_id):

@@ -482,7 +482,7 @@ def no_http_status(monitor: Monitor) -> int:
 
 
 def _no_vote_reason(report: Report, index: int) -> str:
-    """Explain why an agent cast no vote, when its report gives no reason (as in older releases)."""
+    """Explain why an agent cast no vote, when its report gives no reason."""
     monitor = report.monitors.monitors[index]
     if monitor.protocol == EXEC:
         return NOT_RUN_BY_AGENTS_TEXT

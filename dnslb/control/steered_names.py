@@ -62,7 +62,7 @@ def with_leader_results(
 
 
 def steered_why_message(status: Status, view: SteeredView, now: Now) -> messages.Why:
-    """Explain a steered name, with all fields that an older ``dnslbctl why`` needs."""
+    """Explain a steered name, with the keys that the response has for any other name."""
     lookup = PoolLookup(status)
     lbs = [lb for pool in view.steered.used_pools for lb in lookup.loadbalancers(pool.name)]
     published = sorted({value for lb in lbs for value in lb.published or ()})

@@ -32,12 +32,12 @@ class EndpointRow(NamedTuple):
     priority: int
     flaps: int
     reason: str
-    site: str | None = None
-    history_from: int = 0
-    history: str = "?"
-    settles_at: str | None = None
-    omission: str = ""
-    host: str | None = None
+    site: str | None
+    history_from: int
+    history: str
+    settles_at: str | None
+    omission: str
+    host: str | None
 
     @property
     def id(self) -> str:

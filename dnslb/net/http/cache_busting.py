@@ -1,8 +1,6 @@
 """The query parameter that makes each request of an HTTP check miss every cache.
 
-The parameter is part of the check's path, so it needs no field in any wire format. An agent before
-0.4.0 sends the parameter without a value. That is still a valid URL, so the agent gets a cached
-page at worst, and never votes a healthy server down.
+The parameter is part of the check's path, so it needs no field in any wire format.
 """
 
 from __future__ import annotations

@@ -43,8 +43,7 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
     escape it. Raises `InvalidValue` if it does not fit into one TXT string.
 
     ``names`` are the managed names in ``zone``. As many as fit are appended as ``~names~www~api``,
-    so that an instance with an empty state directory can recover them. Older releases parse this
-    list as part of the nonce.
+    so that an instance with an empty state directory can recover them.
     """
     owner = quote(token.owner_id, safe="")
     nonce = quote(token.nonce, safe="")

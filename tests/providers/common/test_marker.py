@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from urllib.parse import quote, unquote
-
 import pytest
 from hypothesis import given, strategies as st
 
@@ -187,13 +184,6 @@ def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
     assert marker.TXT_STRING_BYTES_MAX - 10 < len(text) <= marker.TXT_STRING_BYTES_MAX
     listed_names = marker.parse_marker_names(ZONE, [text])
     assert listed_names == many_names[: len(listed_names)]
-
-
-def test_name_list_parses_as_part_of_the_nonce_in_release_0_1_0() -> None:
-    """0.1.0 takes any nonce that is spelled as it would spell it."""
-    nonce = marker.format_marker(OWN_TOKEN, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
-    assert re.fullmatch("[A-Za-z0-9._~%-]+", nonce)
-    assert quote(unquote(nonce), safe="") == nonce
 
 
 @pytest.mark.parametrize("text", ["~names~%00~a..b~" + "x" * 70, "~names~", "~names"])
