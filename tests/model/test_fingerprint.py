@@ -22,7 +22,7 @@ def golden_digests(release: str) -> object:
     return json.loads((DIGESTS_DIR / f"{release}.json").read_text())
 
 
-@pytest.mark.parametrize("release", [f"0.{minor}.0" for minor in range(1, 12)])
+@pytest.mark.parametrize("release", [f"0.{minor}.0" for minor in range(1, 13)])
 def test_digests_equal_those_of_the_release(release: str) -> None:
     assert compute_digests(release) == golden_digests(release)
 
