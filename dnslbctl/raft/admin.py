@@ -2,8 +2,8 @@
 
 Like that program, it waits until the port is open, logs each call and response to standard error,
 and exits with 0 even if the cluster refuses the command, because the response contains the error.
-It exits with 1 if there is no response, and with 2 on an unknown option. Release 0.1.0 printed the
-result to standard output in the format of `dnslbctl raft`, so it is still printed there too.
+It exits with 1 if there is no response, and with 2 on an unknown option. Unlike that program, it
+also prints the result to standard output, in the format of `dnslbctl raft`.
 """
 
 from __future__ import annotations
