@@ -1,124 +1,244 @@
-"""State from earlier releases opens completely, and this release's additions survive beside it.
+"""The data that any release has stored opens completely.
 
-Each directory in `stored` was written by that release: by a singleton and by a Raft member that
-drained an endpoint, and by its ConfigMap codec. With 0.2.0, an endpoint with manual failback also
-failed, and the name was then paused.
+Each directory in `stored` has an ``expected.json``, which fills every table and field that its
+release knows, and a ``data.tar.xz``, in which that release's own code has stored those contents:
+
+    state.json         a single instance's state file
+    notified.json      an instance's own store, since it has had tables of its own
+    raft-log           a Raft directory without a snapshot, with every kind of command
+    raft-both          the same, with a snapshot that was taken within a split command
+    raft-snapshot      the same, with a snapshot of the whole log
+    snapshot.json      the file of `dnslbctl raft snapshot save`
+    configmap.json     a ConfigMap's data
+    configmap-xz.json  the same, compressed as if the state were large
+    journal.jsonl      a full state and its changes, a discovery result, and a name's status
+
+`stored.record` records a release. Those before 0.12.0 were recorded with the same steps under their
+own class names, and without the tables, fields and values that they lack. Up to 0.5.0, the
+overrides went in as copies per name. Old incidents went in without the fields that are derived when
+they are read. The ``daemon`` directories have files of running daemons.
 """
 
 from __future__ import annotations
 
 import json
 import shutil
+import tarfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
-    ADDITIONS_KEY,
-    JSON_KEY,
+    ClaimedState,
     decode_configmap,
     encode_configmap,
 )
-from dnslb.election.raft.consensus.log import COMMAND_TYPE
+from dnslb.election.raft.consensus.log import COMMAND_TYPE, StoredMember
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
-from dnslb.election.singleton import StateFileStore
-from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.election.singleton import SlotFile, StateFileStore
+from dnslb.election.state_codec import FORMAT_MAX, SavedState, from_bytes, from_snapshot, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
-from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
-from tests.fake_clock import FakeClock
-
-STORED_STATE_DIR = Path(__file__).parent / "stored"
-RELEASES = ("release-0.1.0", "release-0.2.0")
-RRSET_KEY = RRsetKey("www.example.org", "A")
-ENDPOINT = ("www.example.org", "none://192.0.2.1:80")
-FAILED_ADDRESS_KEY = ("www.example.org", "192.0.2.3")
-RECORD_WITH_NEW_FIELDS = RecordDecisions(
-    {},
-    GuardState(
-        lost={("www.example.org", "192.0.2.1"): 3.0},
-        kept_out=frozenset({("www.example.org", "192.0.2.1")}),
-    ),
-    {"example.org": "p1"},
+from dnslb.journal.codec import line_format
+from dnslb.journal.codec.input_codec import EventDecoder
+from dnslb.journal.reconstruct import ReconstructedState
+from tests.election.stored.plain_form import (
+    Plain,
+    describe,
+    describe_discovery,
+    describe_override,
+    to_plain,
 )
+from tests.election.stored.record import release_dir
+from tests.fake_clock import FakeClock
+from tests.system.upgrades.releases import COMMIT_BY_RELEASE
+
+TABLES_OF_0_12_0 = {
+    *("overrides", "pauses", "approvals", "rejections", "deletions", "commands", "owned", "guard"),
+    *("released_addresses", "active_config", "zones", "discovered", "declarations", "tombstones"),
+    *("claims", "auto_checks", "incidents", "active_names", "failures", "unknown_names"),
+    *("disputes", "lagging_rrsets", "new_names", "replaced_instances", "reservations"),
+    *("recoveries", "hold_reasons", "emptied_names", "steered_names", "address_owners"),
+    *("hold_downs", "ended_drains", "outage_waits"),
+}
 
 
-def assert_release_state(state: StoredState, release: str) -> None:
-    """Check the commands and decisions that the release stored."""
-    assert state.operator.overrides[ENDPOINT].reason == "new kernel"
-    assert state.checkpoint.owned == {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
-    pauses_by_scope, guard = state.operator.pauses, state.checkpoint.guard
-    if release == "release-0.1.0":
-        assert (state.checkpoint.places, guard.lost, pauses_by_scope) == ({}, {}, {})
-    else:
-        assert state.checkpoint.places.keys() == {ALL_ZONES_KEY}
-        assert guard.kept_out == guard.lost.keys() == {FAILED_ADDRESS_KEY}
-        assert pauses_by_scope["www.example.org"].reason == "dns work"
+def releases_since(first: str) -> list[str]:
+    return [release for release in COMMIT_BY_RELEASE if Version(release) >= Version(first)]
 
 
-@pytest.mark.parametrize("release", RELEASES)
-async def test_state_file_of_an_earlier_release_opens_and_accepts_new_fields(
+def read_expected(release: str) -> Plain:
+    return json.loads((release_dir(release) / "expected.json").read_text())
+
+
+def extract(release: str, name: str, directory: Path) -> Path:
+    """Copy a file from the release's archive into ``directory``."""
+    path = directory / Path(name).name
+    with tarfile.open(release_dir(release) / "data.tar.xz") as archive:
+        path.write_bytes(archive.extractfile(name).read())
+    return path
+
+
+def pick(plain: Plain, *names: str) -> Plain:
+    return {name: plain[name] for name in names}
+
+
+def open_state_file(path: Path) -> SavedState:
+    return from_bytes(SlotFile(path).read(), str(path))
+
+
+def open_raft_directory(directory: Path) -> tuple[StoredMember, ReplicatedStateMachine]:
+    with closing(SqliteStore(directory)) as store:
+        member = store.load()
+    machine = ReplicatedStateMachine()
+    applied_index = 0
+    if member.snapshot is not None:
+        machine.load(member.snapshot.state)
+        applied_index = member.snapshot.index
+    for entry in member.entries:
+        if entry.position > applied_index and entry.command[:1] == COMMAND_TYPE:
+            machine.apply(entry.position, entry.command[2:])
+    return member, machine
+
+
+def describe_machine(machine: ReplicatedStateMachine) -> Plain:
+    saved_state = SavedState(machine.state, guard_wall=machine.guard_wall)
+    return describe(saved_state, machine.guard_reference_age_s)
+
+
+def open_configmap(data: dict[str, str]) -> ClaimedState:
+    configmap = KubernetesObject(ObjectKind.CONFIG_MAP, "dnslb", "u1", "1", data, {})
+    return decode_configmap(configmap, "the ConfigMap", "dns")
+
+
+def read_journal(release: str, directory: Path) -> list[line_format.AnyLine]:
+    raw_lines = extract(release, "journal.jsonl", directory).read_bytes().splitlines()
+    return [line_format.from_bytes(raw_line) for raw_line in raw_lines]
+
+
+@pytest.mark.parametrize("release", COMMIT_BY_RELEASE)
+def test_every_release_has_recorded_data(release: str) -> None:
+    names = {path.name for path in release_dir(release).glob("*")}
+    assert names >= {"expected.json", "data.tar.xz"}, "see tests/election/stored/record.py"
+
+
+def test_every_table_of_0_12_0_is_filled() -> None:
+    expected = read_expected("0.12.0")
+    tables = expected["tables"] | expected["instance_tables"]
+    assert {name for name, rows in tables.items() if len(rows) >= 2} == TABLES_OF_0_12_0
+
+
+@pytest.mark.parametrize("release", COMMIT_BY_RELEASE)
+async def test_state_file_opens_and_loses_nothing_when_written(
     release: str, tmp_path: Path
 ) -> None:
-    path = Path(shutil.copy(STORED_STATE_DIR / release / "state.json", tmp_path))
-    store = StateFileStore(path, FakeClock())
-    assert_release_state(await store.propose(()), release)
-    new_state = await store.propose((RECORD_WITH_NEW_FIELDS,))
-    assert await StateFileStore(path, FakeClock()).propose(()) == new_state
-    assert new_state.checkpoint.places["example.org"] == "p1"
-    assert new_state.checkpoint.guard == RECORD_WITH_NEW_FIELDS.guard
+    expected = read_expected(release)
+    contents = expected["tables"] | expected["metadata"]
+    path = extract(release, "state.json", tmp_path)
+    assert describe(open_state_file(path)) == contents
+    await StateFileStore(path, FakeClock()).record_clean_stop()
+    rewritten_contents = describe(open_state_file(path))
+    assert rewritten_contents.pop("saved_wall") != contents.pop("saved_wall")
+    assert rewritten_contents == contents
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
-    shutil.copy(STORED_STATE_DIR / release / "raft.sqlite", tmp_path)
-    store = SqliteStore(tmp_path)
-    stored_member = store.load()
-    store.close()
-    state_machine = ReplicatedStateMachine()
-    assert stored_member.snapshot is not None
-    state_machine.load(stored_member.snapshot.state)
-    for entry in stored_member.entries:
-        if entry.position > stored_member.snapshot.index and entry.command[:1] == COMMAND_TYPE:
-            state_machine.apply(entry.position, entry.command[2:])
-    assert_release_state(state_machine.state, release)
+@pytest.mark.parametrize("release", releases_since("0.6.0"))
+def test_own_store_of_an_instance_opens(release: str, tmp_path: Path) -> None:
+    expected = read_expected(release)
+    tables = expected["instance_tables"] | pick(expected["tables"], "incidents")
+    saved_state = open_state_file(extract(release, "notified.json", tmp_path))
+    assert describe(saved_state) == tables | expected["metadata"]
 
 
-def make_config_map(data: dict[str, str]) -> KubernetesObject:
-    return KubernetesObject(ObjectKind.CONFIG_MAP, "dnslb", "u1", "1", data, {})
-
-
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release: str) -> None:
-    data = json.loads((STORED_STATE_DIR / release / "configmap-data.json").read_text())
-    old_contents = decode_configmap(make_config_map(data), "it", "dns")
-    assert_release_state(old_contents.saved_state.state, release)
-    new_contents = old_contents._replace(
-        saved_state=SavedState(
-            old_contents.saved_state.state.apply(RECORD_WITH_NEW_FIELDS), epoch=5
-        )
+@pytest.mark.parametrize("name", ["raft-log", "raft-both", "raft-snapshot"])
+@pytest.mark.parametrize("release", COMMIT_BY_RELEASE)
+def test_raft_directory_opens(release: str, name: str, tmp_path: Path) -> None:
+    expected = read_expected(release)
+    extract(release, f"{name}/raft.sqlite", tmp_path)
+    member, machine = open_raft_directory(tmp_path)
+    assert describe_machine(machine) == expected["tables"] | pick(
+        expected["metadata"], "guard_wall"
     )
-    encoded_data = dict(encode_configmap(new_contents, "it"))
-    assert decode_configmap(make_config_map(encoded_data), "it", "dns") == new_contents
-    assert json.loads(encoded_data[JSON_KEY])["format"] == 1
-    # An older instance writes the keys that it knows.
-    del encoded_data[ADDITIONS_KEY]
-    assert (
-        decode_configmap(
-            make_config_map(encoded_data), "it", "dns"
-        ).saved_state.state.checkpoint.places
-        == {}
-    )
+    raft = expected["raft"]
+    assert machine.marked_zones == set(raft["marked_zones"])
+    assert to_plain(member.hard_state) == {
+        **raft["hard_state"],
+        "commit": member.entries[-1].position,
+    }
+    if name != "raft-log":
+        assert to_plain(member.snapshot.configuration) == raft["configuration"]
+
+
+@pytest.mark.parametrize("release", releases_since("0.2.0"))
+def test_saved_snapshot_opens(release: str, tmp_path: Path) -> None:
+    expected = read_expected(release)
+    saved_state = from_snapshot(extract(release, "snapshot.json", tmp_path).read_bytes(), "it")
+    times = pick(expected["metadata"], "saved_wall", "guard_wall")
+    assert describe(saved_state) == expected["tables"] | times
+
+
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [
+        *((release, "configmap.json") for release in COMMIT_BY_RELEASE),
+        *((release, "configmap-xz.json") for release in releases_since("0.2.0")),
+    ],
+)
+def test_configmap_opens_and_loses_nothing_when_written(
+    release: str, name: str, tmp_path: Path
+) -> None:
+    expected = read_expected(release)
+    data = json.loads(extract(release, name, tmp_path).read_text())
+    assert ("state.json.xz" in data) == (name == "configmap-xz.json")
+    claimed_state = open_configmap(data)
+    assert describe(claimed_state.saved_state) == expected["tables"] | expected["metadata"]
+    assert to_plain(claimed_state.claim) == expected["claim"]
+    assert open_configmap(dict(encode_configmap(claimed_state, "it"))) == claimed_state
+
+
+@pytest.mark.parametrize("release", releases_since("0.2.0"))
+def test_state_lines_of_a_journal_add_up_to_the_state(release: str, tmp_path: Path) -> None:
+    reconstructed = ReconstructedState(on_skip=pytest.fail)
+    for line in read_journal(release, tmp_path):
+        reconstructed.apply_line(line)
+    assert describe(SavedState(reconstructed.stored_state)) == read_expected(release)["tables"]
+
+
+@pytest.mark.parametrize("release", releases_since("0.2.0"))
+def test_discovery_result_and_override_in_a_journal_decode(release: str, tmp_path: Path) -> None:
+    expected = read_expected(release)["journal"]
+    *_, discovery_line, lb_line = read_journal(release, tmp_path)
+    event = EventDecoder(find_plan=pytest.fail).decode(discovery_line)
+    assert describe_discovery(event.found) == expected["found"]
+    assert describe_override(lb_line.endpoints[0]) == expected["override"]
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+def test_files_of_a_running_daemon_open(release: str, tmp_path: Path) -> None:
+    """Each daemon drained an endpoint. With 0.2.0, another one failed, and the name was paused."""
+    shutil.copytree(release_dir(release) / "daemon", tmp_path, dirs_exist_ok=True)
+    configmap_data = json.loads((tmp_path / "configmap-data.json").read_text())
+    for tables in (
+        describe(open_state_file(tmp_path / "state.json")),
+        describe_machine(open_raft_directory(tmp_path)[1]),
+        describe(open_configmap(configmap_data).saved_state),
+    ):
+        (override,) = tables["overrides"]
+        assert (override["selector"], override["reason"]) == ("none://192.0.2.1:80", "new kernel")
+        rrset = {"zone": "example.org", "ttl": 60, "values": ["192.0.2.2"]}
+        assert tables["owned"] == {"www.example.org A": rrset}
+        if release == "0.2.0":
+            guard = tables["guard"]
+            assert guard["kept_out"] == list(guard["lost"]) == ["www.example.org 192.0.2.3"]
+            assert tables["zones"].keys() == {""}
+            assert tables["pauses"]["www.example.org"]["reason"] == "dns work"
 
 
 def test_state_with_a_newer_format_version_is_refused() -> None:
-    """The previous release reads only format 1, so that is written wherever it is sufficient."""
-    assert json.loads(to_bytes(SavedState(epoch=7)))["format"] == 1
-    state_bytes = to_bytes(SavedState(runs=("n1",)))
-    assert json.loads(state_bytes)["format"] == 2
-    assert from_bytes(state_bytes, "it").runs == ("n1",)
-    with pytest.raises(StoreError, match="it has format 3, but this dnslb reads only up to 2"):
-        from_bytes(state_bytes.replace(b'"format":2', b'"format":3'), "it")
+    document = json.loads(to_bytes(SavedState(epoch=7))) | {"format": FORMAT_MAX + 1}
+    message = f"it has format {FORMAT_MAX + 1}, but this dnslb reads only up to {FORMAT_MAX}"
+    with pytest.raises(StoreError, match=message):
+        from_bytes(json.dumps(document).encode(), "it")

@@ -28,7 +28,9 @@ def release_version(request: pytest.FixtureRequest) -> str:
 def daemon_harness(release_version: str, tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path, endpoints=0)
     harness.endpoints = [Endpoint()]
-    shutil.copy(STORED_STATES_DIR / f"release-{release_version}" / "state.json", tmp_path / "state")
+    shutil.copy(
+        STORED_STATES_DIR / f"release-{release_version}/daemon/state.json", tmp_path / "state"
+    )
     harness.zone.write_text(f"{ZONE}www 60 IN A 192.0.2.2\n")
     monitor = f"http://127.0.0.1:{harness.endpoints[0].port}"
     harness.config.write_text(
