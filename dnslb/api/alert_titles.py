@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_kinds import Kind, awaits_upgrade, entry_of
 
 TITLES: Mapping[str, str] = {kind.value: kind.entry.title for kind in Kind}
 """The title of each alert kind."""
@@ -30,6 +30,8 @@ def alert_title(kind: str, severity: str) -> str:
     """Return an alert's title, or the kind itself if it comes from a newer release."""
     if kind == Kind.OUTAGE and severity != "critical":
         return "endpoint failure"
+    if awaits_upgrade(kind, severity):
+        return "upgrade incomplete"
     if kind == Kind.UNSTABLE and severity == "critical":
         return "repeated outages"
     if kind == Kind.RELEASED and severity == "critical":

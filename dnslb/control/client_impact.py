@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from dnslb.api import messages
-from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.alert_kinds import Kind, awaits_upgrade, entry_of
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.server_names import (
     group_by_server,
@@ -23,6 +23,9 @@ _SHOWN_MAX = 3
 
 def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages.Impact:
     """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns."""
+    if any(awaits_upgrade(alert.kind, alert.severity) for alert in status.attention):
+        sentence = "not known to this member until the upgrade is complete"
+        return {"level": "possible", "sentence": sentence}
     if effects := [*_describe_certain_effects(status, failed_in_dns)]:
         return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
     if possible_effect := next(_describe_possible_effects(status), None):

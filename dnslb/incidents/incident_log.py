@@ -507,7 +507,10 @@ class IncidentLog:
     @staticmethod
     def _update_client_impact(group: AlertGroup, firing: list[Problem], now: Now) -> None:
         """Record whether an incident affects clients, or has begun to."""
-        is_worse = any(p.harm or not p.suspects <= group.first_suspects for p in firing)
+        # A warning whose alert has become critical reports the suspects after the hold-down.
+        is_page = group.incident.severity == "critical"
+        has_new_suspects = is_page and any(p.suspects - group.first_suspects for p in firing)
+        is_worse = has_new_suspects or any(problem.harm for problem in firing)
         if group.incident.affects_clients is UNSET:
             # What this instance finds at first may have been true, and sent, before the upgrade.
             is_harmful = is_worse or _is_harmful(firing)

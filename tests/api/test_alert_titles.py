@@ -11,7 +11,7 @@ from dnslb.api.alert_titles import alert_label, display_subject, outage_subject
     ("kind", "subject", "label"),
     [
         ("raft-silent", "c", "member unreachable (c)"),
-        ("raft-no-leader", "a", "no leader"),
+        ("raft-no-leader", "a", "upgrade incomplete"),
         ("paused", "everything", "DNS updates paused"),
         ("notify-failed", "notify-failed", "notification failed"),
         ("held-wildcard", "d6f673a4", "wildcard conflict (change d6f673a4)"),

@@ -109,6 +109,8 @@ class ActiveAlerts:
 
     def merge_into(self, status: Status) -> Status:
         """Return ``status`` with the daemon's and the leader's alerts, most urgent first."""
+        if self._relayed.is_left_to_other_release:
+            status = _without_cluster_alerts(status)
         inputs = (status.attention, status.names_by_released_zone, self._alerts, self._relayed)
         if self._merge_inputs.update(*inputs):
             self._merge_alerts(status)
@@ -131,6 +133,12 @@ class ActiveAlerts:
         reported = alerts_to_report(own, self._relayed)
         self._shown_alerts = _sorted_and_linked(shown, status)
         self._reported_alerts = None if reported == shown else _sorted_and_linked(reported, status)
+
+
+def _without_cluster_alerts(status: Status) -> Status:
+    """Return the controller's status with only the alerts about this member."""
+    attention = tuple(a for a in status.attention if entry_of(a.kind).owner == "member")
+    return replace(status, attention=attention, unlisted_alerts=())
 
 
 def _limit_severity(alert: StatusAlert, status: Status) -> StatusAlert:

@@ -22,6 +22,10 @@ _RESET_ADVICE = (
     "shows how to add it"
 )
 OTHER_CLUSTER_ADVICE = f"stop the member whose cluster is outdated or unwanted, {_RESET_ADVICE}"
+FINISH_UPGRADE_ADVICE = (
+    "a majority of the voters must run the same dnslb release: start those that are down, or fix "
+    "the network between them, and upgrade the others"
+)
 
 
 class AlertText(NamedTuple):
@@ -169,6 +173,24 @@ def no_leader_alert(
             f"network are too slow: {_slow_cluster_step(is_wan)}"
         )
     return AlertText("critical", message, advice)
+
+
+def other_release_alert(local_id: str, voter_ids: Sequence[str], *, is_upgraded: bool) -> AlertText:
+    """Return the alert for a member whose release differs from that of the quorum ``voter_ids``."""
+    voters_text = _join_truncated(voter_ids, ", ")
+    if is_upgraded:
+        problem = f"{local_id} is waiting for the other members to be upgraded"
+        release = "an older"
+        step = "upgrade the other members one at a time, the leader last"
+    else:
+        problem = f"{local_id} cannot rejoin the cluster until it is upgraded"
+        release = "a newer"
+        step = f"upgrade dnslb on {local_id}"
+    message = (
+        f"{problem}: a majority of the voters ({voters_text}) runs {release} dnslb release. That "
+        "majority is responsible for failover and alerts, so run dnslbctl there"
+    )
+    return AlertText("warning", message, step)
 
 
 def unstable_lease_alert(leader: str, lease_s: float, *, is_wan: bool) -> AlertText:

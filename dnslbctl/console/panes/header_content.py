@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, awaits_upgrade
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.text import and_more
 from dnslbctl.console.rows import RowFormatter
@@ -187,6 +187,8 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
         return f"{instance_id} is waiting to be added to a cluster.{sanitize(next_step)}", "warn"
     if status["leader"] is None:
         text = "NO LEADER: DNS is not being updated, and commands are refused."
+        if any(awaits_upgrade(a["kind"], a["severity"]) for a in status["attention"]):
+            text = "NO LEADER: most voters run another release, so use one of them."
         return f"{text} Showing records {records_as_of(status)}.", "bad"
     if status["pauses"]:
         pause = status["pauses"][0]

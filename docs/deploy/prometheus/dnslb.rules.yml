@@ -278,7 +278,8 @@ groups:
       - alert: DnslbStandbyWarns
         expr: >-
           group by (job, instance, kind, title) (
-          dnslb_incident{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          dnslb_incident{severity="critical",
+          kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
           or (dnslb_alerts{severity="critical", kind=~"outage|all-down"}
           and dnslb_alerts offset 1m
           unless on (job) job:dnslb_incident:open{severity="critical"}))

@@ -165,6 +165,15 @@ def test_member_without_a_leader_pages_for_clients_only_if_there_is_none(
     assert_alerts(tmp_path, timeline_by_series, {warning: "-11"} if has_leader else pages)
 
 
+def test_member_that_awaits_an_upgrade_raises_one_warning(tmp_path: Path) -> None:
+    series = incident_series_name("b", scope="instance", kind="raft-no-leader", severity="warning")
+    timeline_by_series = member_timelines("a", "111") | member_timelines("b", "000")
+    warning = alert_labels(
+        "DnslbWarns", "warning", incident="i1", kind="raft-no-leader", subject="www"
+    )
+    assert_alerts(tmp_path, timeline_by_series | {series: "-11"}, {warning: "-11"})
+
+
 def test_texts_follow_the_incident_and_say_when_nothing_reports_it(tmp_path: Path) -> None:
     update = partial(series_name, "dnslb_incident_update", id="i1")
     timeline_by_series = member_timelines("a", "11-") | {
