@@ -28,7 +28,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from packaging.version import Version
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
@@ -54,7 +53,7 @@ from tests.election.stored.plain_form import (
 )
 from tests.election.stored.record import release_dir
 from tests.fake_clock import FakeClock
-from tests.system.upgrades.releases import COMMIT_BY_RELEASE
+from tests.system.upgrades.releases import COMMIT_BY_RELEASE, releases_since
 
 TABLES_OF_0_12_0 = {
     *("overrides", "pauses", "approvals", "rejections", "deletions", "commands", "owned", "guard"),
@@ -64,10 +63,6 @@ TABLES_OF_0_12_0 = {
     *("recoveries", "hold_reasons", "emptied_names", "steered_names", "address_owners"),
     *("hold_downs", "ended_drains", "outage_waits"),
 }
-
-
-def releases_since(first: str) -> list[str]:
-    return [release for release in COMMIT_BY_RELEASE if Version(release) >= Version(first)]
 
 
 def read_expected(release: str) -> Plain:

@@ -6,19 +6,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import lzma
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from dnslb.cli.history import replay
+from dnslb.control.why import why_message
 from dnslb.journal.codec.line_format import SettingsLine, from_bytes
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.state.decision_settings import Settings
-from tests.system.upgrades.releases import COMMIT_BY_RELEASE
+from tests.system.upgrades.releases import COMMIT_BY_RELEASE, releases_since
 
-JOURNAL_DIRS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
+STORED_DIR = Path(__file__).with_name("stored")
+JOURNAL_DIRS = sorted(path.parent for path in STORED_DIR.glob("*/expected.json"))
 
 
 @pytest.mark.slow
@@ -32,25 +34,28 @@ def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> Non
     assert rows == expected_rows != []
 
 
-def read_lines(release: str, object_hook: Callable[[dict], dict] = dict) -> list[dict]:
-    text = (Path(__file__).with_name("stored") / release / "00000001.jsonl").read_text()
-    return [json.loads(line, object_hook=object_hook) for line in text.splitlines()]
-
-
-def test_past_status_expands_bare_addresses_whose_checks_lack_newer_fields(tmp_path: Path) -> None:
-    """The journal of 0.8.0 has bare addresses. Its checks get only the fields of 0.3.0."""
-    settings = next(line["settings"] for line in read_lines("0.3.0") if line["is"] == "settings")
-    old_fields = settings["loadbalancers"][0]["endpoints"][0]["monitor"].keys()
-
-    def without_newer_fields(value: dict) -> dict:
-        return {key: value[key] for key in old_fields} if "host_header" in value else value
-
-    lines = read_lines("0.8.0", without_newer_fields)
-    (tmp_path / "00000001.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(lines))
-    last_line = next(line for line in reversed(lines) if line["is"] == "lb")
-    status, _ = JournalArchive(tmp_path).status_at(last_line["wall"])
-    lb = status.loadbalancers[last_line["name"]]
+@pytest.mark.parametrize("release", releases_since("0.3.0"))
+def test_why_at_explains_a_name_with_auto_detected_checks(release: str, tmp_path: Path) -> None:
+    """Each daemon had four bare addresses. One was drained, and then another failed."""
+    path = STORED_DIR / "auto-checks" / f"{release.replace('+', '-')}.jsonl.xz"
+    content = lzma.decompress(path.read_bytes())
+    (tmp_path / "00000001.jsonl").write_bytes(content)
+    lines = map(json.loads, content.splitlines())
+    last_wall = max(line["wall"] for line in lines if line["is"] == "lb")
+    status, now = JournalArchive(tmp_path).status_at(last_wall)
+    lb = status.loadbalancers["www.example.org"]
     assert {view.endpoint.monitor.protocol for view in lb.endpoints} == {"http"}
+    explanation = why_message(status, lb, now)
+    assert explanation["published"] == ["127.0.0.11", "127.0.0.14"]
+    endpoints = {endpoint["address"]: endpoint for endpoint in explanation["endpoints"]}
+    assert {address: endpoint["state"] for address, endpoint in endpoints.items()} == {
+        "127.0.0.11": "up",
+        "127.0.0.12": "up",
+        "127.0.0.13": "down",
+        "127.0.0.14": "up",
+    }
+    override = endpoints["127.0.0.12"]["override"]
+    assert (override["kind"], override["reason"]) == ("drain", "kernel")
 
 
 def leaves_with_paths(value: object, path: str = "") -> set[tuple[str, object]]:

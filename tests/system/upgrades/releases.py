@@ -96,6 +96,11 @@ class Release:
         )
 
 
+def releases_since(first: str) -> list[str]:
+    """Return the release ``first`` and all later ones."""
+    return [name for name in COMMIT_BY_RELEASE if Version(name) >= Version(first)]
+
+
 def extract_release(name: str, parent: Path) -> Release:
     """Extract a release below ``parent``, once; skip the test if the history does not have it."""
     directory = parent / f"release-{name}"
