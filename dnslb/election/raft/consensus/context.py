@@ -62,7 +62,7 @@ class MemberContext:
     It is set last, because it calls back into the parts.
     """
     connected_peers: dict[str, AcceptedRun | None] = field(default_factory=dict)
-    """The connected peers, each with its run id, or None if its release sends none."""
+    """The connected peers, each with its run id, if that is known."""
     outbox: list[tuple[str, Message]] = field(default_factory=list)
     """The messages that the current event has produced so far."""
 
