@@ -84,9 +84,15 @@ class Release:
 
     def ctl(self, socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
         """Run the release's ``dnslbctl``."""
-        command = [sys.executable, "-m", "dnslbctl", "--socket", str(socket), *argv]
+        return self._run_python("-m", "dnslbctl", "--socket", str(socket), *argv)
+
+    def run(self, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Run a command of the release's ``dnslb``. The release must be later than 0.1.0."""
+        return self._run_python("-c", "from dnslb.cli.main import cli; cli()", *argv)
+
+    def _run_python(self, *argv: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            command,
+            [sys.executable, *argv],
             cwd=self.directory,
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -1,0 +1,163 @@
+"""Follows the manual's upgrade and rollback of a Raft cluster, from the real 0.12.0 with BIND.
+
+`tests/generated/test_upgrade.py` measures the pauses, and covers the alerts that take minutes.
+"""
+
+from __future__ import annotations
+
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from dnslb.incidents.hold_down import CRITICAL_DELAY_S
+from tests.patience import WAIT_TIMEOUT_S
+from tests.system.provider_setups import BindSetup
+from tests.system.raft.harness import Cluster
+from tests.system.servers.named import StartNamed
+from tests.system.upgrades.releases import Release, extract_release
+from tests.system.upgrades.steps import ctl_runner_for, run_ctl_with_retries
+from tests.system.upgrades.witnesses import DnsHistory, Pager
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(550)]
+
+WWW = "www.example.org"
+NO_LEADER = "no leader"
+
+
+@dataclass
+class Installation:
+    """A cluster that ``m1`` leads, with its clients and its operator."""
+
+    cluster: Cluster
+    old_release: Release
+    dns: DnsHistory
+    pager: Pager
+
+    def ctl(self, name: str, *argv: str) -> None:
+        run_ctl_with_retries(ctl_runner_for(self.cluster, name), *argv)
+
+    def start(self, name: str, release: Release | None) -> None:
+        self.cluster[name].release = release
+        self.cluster.start(name)
+        self.cluster.wait_ready(name)
+
+    def restart(self, name: str, release: Release | None) -> None:
+        assert self.cluster.stop(name) == 0
+        self.start(name, release)
+
+    def check_failover(self, *last_octets: int) -> None:
+        """Check that the last endpoint leaves DNS when it fails, and returns when it recovers."""
+        self.cluster.endpoints[5].down()
+        self.dns.expect_change(*last_octets)
+        self.cluster.endpoints[5].up()
+        self.dns.expect_change(*last_octets, 6)
+
+    def alerts(self, name: str) -> set[tuple[str, str]]:
+        attention = self.cluster.status(name)["attention"]
+        return {(alert["severity"], alert["kind"]) for alert in attention}
+
+    def wait_for_warning(self, name: str, kind: str) -> None:
+        """Wait until a member has this warning, and no critical alert."""
+
+        def has_only_warnings() -> bool:
+            alerts = self.alerts(name)
+            return ("warning", kind) in alerts and "critical" not in dict(alerts)
+
+        self.cluster.wait(has_only_warnings)
+
+    def wait_for_leader(self, name: str) -> None:
+        self.cluster.wait(lambda: self.cluster.status(name)["leader"] is not None)
+
+    def drain_reasons(self, name: str) -> set[str]:
+        return {override["reason"] for override in self.cluster.ctl_json(name, "overrides")}
+
+
+@pytest.fixture
+def installation(
+    make_cluster: Callable[..., Cluster],
+    start_named: StartNamed,
+    tmp_path: Path,
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[Installation]:
+    """A running cluster of 0.12.0, in which the first endpoint is drained."""
+    release = extract_release("0.12.0", tmp_path_factory.getbasetemp())
+    bind = BindSetup(tmp_path, start_named)
+    with closing(Pager()) as pager, closing(DnsHistory(bind.named, WWW)) as dns:
+        cluster = make_cluster(provider_toml=bind.toml + pager.toml, endpoints=6)
+        for member_host in cluster.hosts_by_name.values():
+            member_host.release = release
+        cluster.bootstrap()
+        dns.begin_with(1, 2, 3, 4, 5, 6)
+        installation = Installation(cluster, release, dns, pager)
+        installation.ctl("m2", "drain", "192.0.2.1", "--reason", "before")
+        dns.expect_change(2, 3, 4, 5, 6)
+        yield installation
+
+
+def test_upgrade_keeps_drains_and_failover_and_pages_only_from_the_last_old_member(
+    installation: Installation,
+) -> None:
+    cluster, pager = installation.cluster, installation.pager
+
+    # The old members keep their majority, and store a drain that the upgraded one misses.
+    installation.restart("m3", None)
+    installation.ctl("m2", "drain", "192.0.2.2", "--reason", "midway")
+    installation.dns.expect_change(3, 4, 5, 6)
+    installation.check_failover(3, 4, 5)
+    installation.wait_for_warning("m3", "raft-no-leader")
+    assert "upgrade incomplete" in cluster.ctl("m3", "status").stdout
+    readyz_url = f"http://127.0.0.1:{cluster['m3'].metrics_port}/readyz"
+    with urllib.request.urlopen(readyz_url, timeout=WAIT_TIMEOUT_S) as response:
+        assert response.status == 200
+    assert pager.pages() == set()
+
+    # An endpoint fails while no release has a majority.
+    stopped_at = time.monotonic()
+    assert cluster.stop("m2") == 0
+    cluster.endpoints[5].down()
+    installation.start("m2", None)
+    installation.dns.expect_change(3, 4, 5)
+    was_slow = time.monotonic() - stopped_at > CRITICAL_DELAY_S
+    cluster.endpoints[5].up()
+    installation.dns.expect_change(3, 4, 5, 6)
+    installation.wait_for_warning(cluster.leader(exclude="m1"), "raft-refused")
+    cluster.wait(lambda: ("m1", NO_LEADER) in pager.pages())
+
+    assert cluster.stop("m1") == 0
+    installation.check_failover(3, 4, 5)
+
+    installation.start("m1", None)
+    installation.wait_for_leader("m1")
+    assert installation.drain_reasons("m1") == {"before", "midway"}
+    installation.ctl("m1", "clear", "192.0.2.2")
+    installation.dns.expect_change(2, 3, 4, 5, 6)
+    installation.check_failover(2, 3, 4, 5)
+
+    # On a busy machine, the majority can be missing for long enough to deserve a page.
+    true_pages = {("m2", NO_LEADER), ("m3", NO_LEADER)} if was_slow else set()
+    assert pager.pages() - true_pages == {("m1", NO_LEADER)}
+
+
+def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
+    installation: Installation,
+) -> None:
+    cluster = installation.cluster
+    installation.restart("m3", None)
+    installation.ctl("m2", "drain", "192.0.2.2", "--reason", "midway")
+    installation.dns.expect_change(3, 4, 5, 6)
+    installation.wait_for_warning("m3", "raft-no-leader")
+
+    assert cluster.stop("m2") == 0
+    cluster.wait(lambda: ("m3", NO_LEADER) in installation.pager.pages())
+
+    # Without m2, nothing is committed or withdrawn unless m3 works again.
+    installation.restart("m3", installation.old_release)
+    installation.wait_for_leader("m3")
+    installation.check_failover(3, 4, 5)
+    assert installation.drain_reasons("m3") == {"before", "midway"}
+    assert "Traceback" not in cluster["m3"].log

@@ -1,0 +1,86 @@
+"""Follows the manual's upgrade and rollback of a single instance, from the real 0.12.0 with BIND."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.system.harness import DaemonHarness
+from tests.system.provider_setups import BindSetup
+from tests.system.servers.named import StartNamed
+from tests.system.upgrades.releases import Release, extract_release
+from tests.system.upgrades.steps import run_ctl_with_retries
+from tests.system.upgrades.witnesses import DnsHistory, Pager
+
+pytestmark = pytest.mark.slow
+
+WWW = "www.example.org"
+
+
+@dataclass
+class Installation:
+    """A single instance, with its clients and its operator."""
+
+    daemon: DaemonHarness
+    old_release: Release
+    dns: DnsHistory
+    pager: Pager
+
+    def check_failover(self, *last_octets: int) -> None:
+        """Check that the last endpoint leaves DNS when it fails, and returns when it recovers."""
+        self.daemon.endpoints[5].down()
+        self.dns.expect_change(*last_octets)
+        self.daemon.endpoints[5].up()
+        self.dns.expect_change(*last_octets, 6)
+
+    def drain_reasons(self) -> set[str]:
+        return {override["reason"] for override in self.daemon.json("overrides")}
+
+    def alert_kinds(self) -> set[str]:
+        """Return the kinds of the warnings and the critical alerts."""
+        attention = self.daemon.json("status")["attention"]
+        return {alert["kind"] for alert in attention if alert["severity"] != "info"}
+
+
+@pytest.fixture
+def installation(
+    start_named: StartNamed, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Installation]:
+    """A running instance of 0.12.0, in which the first endpoint is drained."""
+    release = extract_release("0.12.0", tmp_path_factory.getbasetemp())
+    bind = BindSetup(tmp_path, start_named)
+    with (
+        closing(Pager()) as pager,
+        closing(DnsHistory(bind.named, WWW)) as dns,
+        closing(DaemonHarness(tmp_path, endpoints=6, publisher=bind.toml)) as daemon,
+    ):
+        daemon.more = f"port = 0\n{pager.toml}"
+        daemon.configure()
+        daemon.start(release=release)
+        dns.begin_with(1, 2, 3, 4, 5, 6)
+        old_ctl = partial(release.ctl, daemon.socket)
+        run_ctl_with_retries(old_ctl, "drain", "192.0.2.1", "--reason", "before")
+        dns.expect_change(2, 3, 4, 5, 6)
+        yield Installation(daemon, release, dns, pager)
+
+
+def test_upgrade_keeps_drains_and_failover_without_an_alert(installation: Installation) -> None:
+    daemon = installation.daemon
+    assert daemon.stop() == 0
+    daemon.endpoints[5].down()
+    daemon.start()
+    installation.dns.expect_change(2, 3, 4, 5)
+    daemon.endpoints[5].up()
+    installation.dns.expect_change(2, 3, 4, 5, 6)
+
+    assert installation.drain_reasons() == {"before"}
+    run_ctl_with_retries(daemon.ctl, "clear", "192.0.2.1")
+    installation.dns.expect_change(1, 2, 3, 4, 5, 6)
+    installation.check_failover(1, 2, 3, 4, 5)
+    assert installation.alert_kinds() == set()
+    assert installation.pager.pages() == set()
