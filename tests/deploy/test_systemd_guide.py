@@ -123,7 +123,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
             list(pool.map(deployment.run, block.hosts, repeat(script)))
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
 
-    install_script, switch_script = section_commands(UPGRADE_GUIDE, "Upgrade")
+    install_script, switch_script = section_commands(UPGRADE_GUIDE, "Single instance")
     for name in ADDRESSES_BY_MEMBER:
         deployment.run(name, install_script)
         deployment.run(name, switch_script)

@@ -1,4 +1,4 @@
-"""Follows the manual's upgrade and rollback of a single instance, from the real 0.12.0 with BIND."""
+"""Follows the manual's upgrade and rollback of a single instance, from the real 0.12.0."""
 
 from __future__ import annotations
 
