@@ -19,10 +19,10 @@ import msgspec
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
-from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.control.alert_facts import alert_message_with_facts, incident_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
+from dnslb.model.address_endpoint_ids import to_endpoint_id
 from dnslb.model.balancers.auto_checks import is_infrequent_page_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS_TEXT
@@ -389,7 +389,7 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
         "subject": override.endpoint,
         "label": status.get_display_name(override.lb, override.endpoint),
         "lb": override.lb or None,
-        "endpoint": None if override.site else encode_subject(override.endpoint),
+        "endpoint": None if override.site else to_endpoint_id(override.endpoint),
         "reason": override.reason,
         "by": override.by,
         "created_at": to_time(override.created_wall),
@@ -411,7 +411,7 @@ def active_command_messages(status: Status) -> list[messages.StandingOrder]:
         row = _command_entry("pause", pause.scope or "all DNS changes", pause)
         rows.append({**row, "reason": pause.reason, "expires_at": time_or_none(pause.expires_wall)})
     rows += [_command_entry("approve", id_, a) for id_, a in operator_state.approvals.items()]
-    rows += [_command_entry("drop", held_id, a) for held_id, a in operator_state.dropped.items()]
+    rows += [_command_entry("drop", held_id, a) for held_id, a in operator_state.rejections.items()]
     rows += [_command_entry("delete", name, a) for name, a in operator_state.deletions.items()]
     return rows
 

@@ -25,12 +25,13 @@ from dnslb.discovery.leader_alerts import LeaderAlerts
 from dnslb.discovery.names.capacity import ReleasedRRsets
 from dnslb.discovery.names.discovery import ControllerLink, NameDiscovery
 from dnslb.errors import DnslbError
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Reservation
+from dnslb.model.state.table_rows import Reservation
 from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
@@ -51,13 +52,14 @@ class _TargetIndex:
     them.
     """
 
-    def __init__(self, by_source: DiscoveredTargets) -> None:
-        self.by_source = by_source
-        # The stored declarations of names also have rows without a host.
-        self.count = sum(1 for targets in by_source.values() for target in targets if target.host)
+    def __init__(self, discovered: Discovered) -> None:
+        self.discovered = discovered
+        names = (*discovered.declarations.values(), *discovered.claims.values())
+        target_lists = [*discovered.endpoints.values(), *(d.targets for ds in names for d in ds)]
+        self.count = sum(map(len, target_lists))
         # The discovered addresses of each host name.
         self.addresses_by_name: dict[str, list[str]] = {}
-        for targets in by_source.values():
+        for targets in target_lists:
             for target in targets:
                 self.addresses_by_name.setdefault(target.name, []).append(target.host)
 
@@ -81,7 +83,7 @@ class EndpointDiscovery:
         self,
         clock: Clock,
         alerts: Alerts,
-        report_targets: Callable[[DiscoveredTargets], None],
+        report_targets: Callable[[Discovered], None],
         resolver: Callable[[], Resolver],
         get_down_addresses: Callable[[str], Collection[str]] = lambda name: (),
         kubeconfig: Path | None = None,
@@ -121,16 +123,20 @@ class EndpointDiscovery:
             report_contested_names=report_contested,
             controller=controller or ControllerLink(),
         )
-        # The discovered endpoints that are stored and in effect, by discovery source.
-        self.targets: DiscoveredTargets = {}
-        self._targets_at_lease_loss: DiscoveredTargets = {}
-        self._index_cache = _TargetIndex(self.targets)
+        self._stored = Discovered()
+        self._stored_at_lease_loss = self._stored
+        self._index_cache = _TargetIndex(self._stored)
 
-    def set_stored_targets(
-        self, targets: DiscoveredTargets, reservations: Mapping[str, Reservation] | None = None
+    @property
+    def targets(self) -> DiscoveredTargets:
+        """The discovered endpoints that are stored and in effect, by discovery source."""
+        return self._stored.endpoints
+
+    def use_stored(
+        self, discovered: Discovered, reservations: Mapping[str, Reservation] | None = None
     ) -> None:
-        self.targets = targets
-        self._name_discovery.set_stored_targets(targets, reservations or {})
+        self._stored = discovered
+        self._name_discovery.use_stored(discovered, reservations or {})
 
     def set_published(self, addresses_by_name: Mapping[str, frozenset[str]]) -> None:
         self._name_discovery.set_published(addresses_by_name)
@@ -171,8 +177,8 @@ class EndpointDiscovery:
         self._files = {}
         self._wildcard_tests = {}
         if not is_leader:
-            self._targets_at_lease_loss = self.targets
-        elif self.targets != self._targets_at_lease_loss:
+            self._stored_at_lease_loss = self._stored
+        elif self._stored != self._stored_at_lease_loss:
             self._ip_lookups = {}
             self._srv_lookups = {}
             self._name_discovery.forget_lookups()
@@ -239,7 +245,7 @@ class EndpointDiscovery:
                 now_mono = self._clock.now().mono
                 pending_since_mono = pending_since_mono or now_mono
                 is_save_overdue = now_mono >= pending_since_mono + UNUSED_S_MAX
-                self._report_targets({source: targets})
+                self._report_targets(Discovered(endpoints={source: targets}))
             else:
                 pending_since_mono = None
             stored_count = len(self.targets.get(source, ()))
@@ -351,9 +357,9 @@ class EndpointDiscovery:
         """Return a Kubernetes source's stored targets with the cordons in ``entries``; else ()."""
         if source not in self._watches:
             return ()
-        current_targets = {entry.target._replace(path=""): entry.target for entry in entries}
+        current = {entry.target._replace(cordoned_node=""): entry.target for entry in entries}
         targets = self.targets.get(source, ())
-        return tuple(current_targets.get(target._replace(path=""), target) for target in targets)
+        return tuple(current.get(target._replace(cordoned_node=""), target) for target in targets)
 
     async def _list_entries(self, source: str) -> tuple[Sequence[ListedTarget], list[str]]:
         """Return a source's entries, with host names still unresolved, and any errors.
@@ -405,8 +411,8 @@ class EndpointDiscovery:
         return RecordTracker(query, known_hosts, self._clock, is_down)
 
     def _target_index(self) -> _TargetIndex:
-        if self._index_cache.by_source is not self.targets:
-            self._index_cache = _TargetIndex(self.targets)
+        if self._index_cache.discovered is not self._stored:
+            self._index_cache = _TargetIndex(self._stored)
         return self._index_cache
 
     def _is_unhealthy_everywhere(self, source: str, address: str) -> bool:

@@ -30,7 +30,13 @@ from typing import NamedTuple
 import trio
 
 from dnslb.election.failover_space import SPARE_FACTOR, require_free_space
-from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.election.state_codec import (
+    ROLLBACK_NAME,
+    SavedState,
+    from_bytes,
+    has_earlier_format,
+    to_bytes,
+)
 from dnslb.election.state_directory import (
     REPLACED_SUFFIX,
     FileStamp,
@@ -46,7 +52,7 @@ from dnslb.model.election.lease import (
     next_epoch,
     next_run_nonce,
 )
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import sync_directory
 from dnslb.ports import PublishLease, PublishState
@@ -124,7 +130,7 @@ class SlotFile:
     def read(self) -> bytes | None:
         """Return the stored value, or None if the file does not exist. Raises OSError.
 
-        A file without a valid slot is returned whole, since it may come from an older release.
+        A file without a valid slot is returned whole, since it may hold the value alone.
         """
         try:
             with open(self._path, "rb") as file:
@@ -319,6 +325,54 @@ def _write_synced(path: Path, data: bytes) -> os.stat_result:
         os.close(descriptor)
 
 
+class StateFile(SlotFile):
+    """A `SlotFile` for an encoded state, which keeps an earlier format before it replaces that."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self._earlier_data: bytes | None = None
+
+    def read_state(self) -> bytes | None:
+        """Return the encoded state, or None if the file does not exist. Raises `StoreError`."""
+        try:
+            data = self.read()
+        except OSError as e:
+            raise StoreError(f"The state file {self._path} cannot be read: {e.strerror}.") from e
+        if data is not None and len(data) > VALUE_BYTES_MAX:
+            raise StoreError(f"The state file {self._path} is larger than {VALUE_BYTES_MAX} bytes.")
+        self._earlier_data = data if data is not None and has_earlier_format(data) else None
+        return data
+
+    def write_state(self, data: bytes) -> None:
+        """Store an encoded state durably. Raises `StoreError`, which leaves the previous one."""
+        if self._earlier_data is not None:
+            write_rollback_file(Path(f"{self._path}.{ROLLBACK_NAME}"), self._earlier_data)
+        try:
+            self.write(data)
+        except OSError as e:
+            raise StoreError(
+                f"The state file {self._path} cannot be written: {e.strerror or e}; the change "
+                "was not applied."
+            ) from e
+        self._earlier_data = None
+
+
+def write_rollback_file(path: Path, data: bytes) -> None:
+    """Durably keep the data of an earlier release at ``path``. Raises `StoreError`."""
+    temp_path = path.with_name(path.name + ".new")
+    try:
+        _write_synced(temp_path, data)
+        os.rename(temp_path, path)
+        sync_directory(path.parent)
+    except OSError as e:
+        with contextlib.suppress(OSError):
+            os.unlink(temp_path)
+        raise StoreError(
+            f"The state of the previous release cannot be kept for a rollback, because {path} "
+            f"cannot be written: {e.strerror or e}."
+        ) from e
+
+
 STATE_FILE_NAME = "state.json"
 NONCES_MAX = 64
 """How many nonces of earlier dnslb processes the state file remembers.
@@ -358,7 +412,7 @@ class StateFileStore:
     def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:
         self._path = path
         self._directory = directory
-        self._file = SlotFile(path)
+        self._file = StateFile(path)
         self._clock = clock
         self._saved_state: SavedState | None = None
         self._lock = trio.Lock()
@@ -374,12 +428,12 @@ class StateFileStore:
             await trio.sleep(MIRROR_AFTER_S)
             await self._mirror()
 
-    async def read(self) -> StoredState:
+    async def read(self) -> State:
         """Return the stored state, without writing anything."""
         async with self._lock:
             return (await self._load()).state
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+    async def propose(self, changes: tuple[StateChange, ...]) -> State:
         async with self._lock:
             saved_state = (await self._load()).with_changes(changes, self._clock.now().wall)
             await self._save(replace(saved_state, clean_stop=False))
@@ -464,28 +518,13 @@ class StateFileStore:
         self._write_event.set()
 
     def _read(self) -> SavedState:
-        try:
-            data = self._file.read()
-        except OSError as e:
-            raise StoreError(f"The state file {self._path} cannot be read: {e.strerror}.") from e
-        if data is None:
-            return SavedState()
-        if len(data) > VALUE_BYTES_MAX:
-            size_problem = f"larger than {VALUE_BYTES_MAX} bytes"
-            raise StoreError(f"The state file {self._path} is {size_problem}.")
-        return from_bytes(data, f"The state file {self._path}")
+        data = self._file.read_state()
+        return SavedState() if data is None else from_bytes(data, f"The state file {self._path}")
 
     def _write(self, saved_state: SavedState) -> None:
         if not self._is_dir_locked():
             raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
-        data = to_bytes(saved_state, previous=self._saved_state)
-        try:
-            self._file.write(data)
-        except OSError as e:
-            raise StoreError(
-                f"The state file {self._path} cannot be written: {e.strerror or e}; the change "
-                "was not applied."
-            ) from e
+        self._file.write_state(to_bytes(saved_state))
 
 
 class SingletonElector:

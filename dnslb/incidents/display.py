@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
-
-from msgspec import UNSET
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.api.alert_titles import display_subject, outage_subject
 from dnslb.api.text import plural
 from dnslb.incidents.labels import label_of
 from dnslb.incidents.problems import Problem
 from dnslb.model.grouping import group_by
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
-from dnslb.model.views.status import MORE, NO_FACTS, SEVERITIES, StatusAlert
+from dnslb.model.views.status import NO_FACTS, SEVERITIES, StatusAlert
 
 
 def shown_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
@@ -90,23 +87,3 @@ def stored_unsent_alerts(
             )
             sentence = f"{label_of(alert)} was raised {origin}"
             yield alert._replace(sentence=sentence)
-
-
-def completed(incident: Incident) -> Incident:
-    """Return a stored incident with what older releases did not store."""
-    has_outage = any(alert.kind == Kind.ALL_DOWN for alert in incident.problems)
-    if has_outage and incident.affects_clients is not True:
-        incident = replace(incident, affects_clients=incident.severity == "critical")
-    critical_kinds = {alert.kind for alert in incident.problems if alert.severity == "critical"}
-    if incident.has_named_hold is UNSET and Kind.HELD_WITHDRAWAL in critical_kinds:
-        incident = replace(incident, has_named_hold=True)
-    if incident.kind:
-        return incident
-    if not incident.problems:
-        return replace(incident, title=incident.title or "an earlier alert")
-    kind, subject, severity = min(incident.problems, key=lambda a: SEVERITIES.index(a.severity))
-    # A held change is stored under its RRset, not its id.
-    label = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
-    title = incident.title or alert_label(kind, severity, label)
-    other_count = len(incident.problems) - 1
-    return replace(incident, title=title, kind=kind, subject=label, others=other_count)

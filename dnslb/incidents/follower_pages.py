@@ -18,7 +18,7 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.incidents.display import completed, stored_alert, stored_unsent_alerts
+from dnslb.incidents.display import stored_alert, stored_unsent_alerts
 from dnslb.incidents.late_pages import downgrade_if_late
 from dnslb.incidents.notification import ENDED_NOTE, Notification
 from dnslb.incidents.receipts import Recipient
@@ -76,7 +76,7 @@ class FollowerPages:
         for incident in self._incidents.values():
             if not is_following or incident.id in own_ids or not _is_undelivered_page(incident):
                 continue
-            copy = _copy_of(completed(incident))
+            copy = _copy_of(incident)
             page = downgrade_if_late(copy, now) if are_warnings_sent else copy
             # While the leader holds a late page back, it is not failing to deliver it.
             if page is not None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import entry_of
 from dnslb.model.current_time import Now
-from dnslb.model.state.facts import FiringTimes
+from dnslb.model.state.table_rows import FiringTimes
 from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0
@@ -73,7 +73,7 @@ class HoldDownTracker:
         self._samples_by_key.pop((key, severity), None)
 
     def to_stored(self, now: Now) -> dict[str, FiringTimes]:
-        """Return `Facts.hold_downs`, the most advanced first."""
+        """Return `NotifierState.hold_downs`, the most advanced first."""
         rows = {
             " ".join(key): FiringTimes(tuple((now.wall - now.mono + at, s) for at, s in samples))
             for (key, severity), samples in self._samples_by_key.items()

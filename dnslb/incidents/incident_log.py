@@ -25,7 +25,6 @@ from msgspec import UNSET
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.incidents.display import (
-    completed,
     shown_alerts,
     shown_subject,
     summary_of,
@@ -73,7 +72,7 @@ class IncidentLog:
         self._group_by_key: dict[AlertKey, AlertGroup] = {}
         self._timers = RecoveryTimers(now.mono)
         for incident in self.snapshot:
-            self._restore(completed(incident), now.mono + STARTUP_GRACE_S - RESOLVE_S)
+            self._restore(incident, now.mono + STARTUP_GRACE_S - RESOLVE_S)
 
     @property
     def incidents(self) -> tuple[Incident, ...]:

@@ -17,7 +17,8 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.incidents.hold_down import HoldDownTracker
 from dnslb.incidents.problems import Problem
 from dnslb.model.current_time import Now
-from dnslb.model.state.facts import Facts, OutageWait
+from dnslb.model.state.notifier_state import NotifierState
+from dnslb.model.state.table_rows import OutageWait
 
 EXTRA_WAIT_S = 20.0
 WAIT_INTERVAL_S = 6 * 3600.0
@@ -84,10 +85,10 @@ class OutageWaits:
     def to_stored(self) -> dict[str, OutageWait]:
         return {" ".join(key): OutageWait(end.wall) for key, end in self._end_by_key.items()}
 
-    def restore(self, facts: Facts, now: Now) -> None:
+    def restore(self, state: NotifierState, now: Now) -> None:
         """Continue the waits of an earlier process, and its progress towards them."""
-        self._hold_down.restore(facts.hold_downs, now)
-        for row_key, row in facts.outage_waits.items():
+        self._hold_down.restore(state.hold_downs, now)
+        for row_key, row in state.outage_waits.items():
             kind, _, subject = row_key.partition(" ")
             remaining_s = row.ends_wall - now.wall
             if remaining_s > EXTRA_WAIT_S:  # The wall clock was set back.

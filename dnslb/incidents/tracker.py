@@ -48,7 +48,6 @@ from typing import Literal
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.incidents.cluster_incidents import ClusterIncidents
-from dnslb.incidents.display import completed
 from dnslb.incidents.follower_pages import FollowerPages
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.incident_log import IncidentLog
@@ -153,7 +152,7 @@ class IncidentTracker:
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
         by_id = {i.id: i for i in (*self.cluster.incidents, *self.own.incidents)}
-        for incident in map(completed, by_id.values()):
+        for incident in by_id.values():
             if incident.problems:
                 is_own = self._ownership.is_always_own(incident.kind, incident.severity)
                 yield "instance" if is_own else "cluster", incident

@@ -20,7 +20,8 @@ from dnslb.journal.codec.line_format import (
 from dnslb.journal.codec.output_codec import UNFINISHED_CHANGE_STATES
 from dnslb.journal.reader import OnSkip
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import Checkpoint, OwnedRRset
+from dnslb.model.state.decision_rows import OwnedRRset
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.availability import Withdrawal
 
@@ -42,7 +43,7 @@ class ChangeCollector:
         # The owned records according to the current file, whose lines hold only differences.
         self._owned: dict[RRsetKey, OwnedRRset] = {}
         self._changes_by_id: dict[tuple[str, float], ChangeView] = {}
-        self._checkpoint: Checkpoint | None = None
+        self._last_state: State | None = None
         self._last_line_wall = 0.0
         self._leader = ""
         self._is_behind = self._is_clustered = False
@@ -104,20 +105,20 @@ class ChangeCollector:
         self._owned.update(updates)
         # A cluster member starts from its stored state, which may be older than what it had
         # already seen. Ignore that state until the member has found a leader.
-        is_first_state = self._checkpoint is None and not self._in_flight_changes_by_key
+        is_first_state = self._last_state is None and not self._in_flight_changes_by_key
         if is_first_state or not (self._is_behind and self._is_clustered):
-            self._add_checkpoint(Checkpoint(self._owned), line.at.wall, line.ticket is None)
+            self._add_owned(State(owned=self._owned), line.at.wall, line.ticket is None)
 
-    def _add_checkpoint(self, checkpoint: Checkpoint, at_wall: float, is_from_peer: bool) -> None:
-        self._resolve_in_flight_writes(checkpoint)
-        if is_from_peer and self._infers_peer_changes and self._checkpoint is not None:
+    def _add_owned(self, state: State, at_wall: float, is_from_peer: bool) -> None:
+        self._resolve_in_flight_writes(state)
+        if is_from_peer and self._infers_peer_changes and self._last_state is not None:
             reason = "reason not recorded in this journal"
             if self._leader:
                 reason = f"applied by {self._leader}; see that member's journal for the reason"
-            for change in changes_between(self._checkpoint, checkpoint, at_wall, reason):
+            for change in changes_between(self._last_state, state, at_wall, reason):
                 if sorted(change.after) != sorted(self._last_values.get(change.key, change.before)):
                     self._add_change(change)
-        self._checkpoint = checkpoint
+        self._last_state = state
 
     def _add_change(self, change: ChangeView) -> None:
         if change.applied_wall is not None:
@@ -150,14 +151,14 @@ class ChangeCollector:
                 sent_change = replace(sent_change, applied_wall=now_wall)
             self._in_flight_changes_by_key[change.key] = sent_change
 
-    def _resolve_in_flight_writes(self, checkpoint: Checkpoint) -> None:
+    def _resolve_in_flight_writes(self, state: State) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
 
         This happens if dnslb was killed or lost the lease during a write. The write counts as
         applied if the stored state later shows its records.
         """
         for key, change in [*self._in_flight_changes_by_key.items()]:
-            owned_rrset = checkpoint.owned.get(key)
+            owned_rrset = state.owned.get(key)
             if owned_rrset is None or owned_rrset.intended is None:
                 del self._in_flight_changes_by_key[key]
                 if sorted(change.after) == sorted(owned_rrset.values if owned_rrset else ()):

@@ -172,7 +172,7 @@ class JournalArchive:
                 elif isinstance(line, StoredStateLine):
                     # Only the leader looks up zones, so a follower knows them only from here.
                     state.apply_line(line)
-                    rrsets = state.stored_state.checkpoint.owned.values()
+                    rrsets = state.stored_state.owned.values()
                     zones.update(rrset.zone for rrset in rrsets)
         return zones
 

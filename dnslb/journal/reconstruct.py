@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
 
-from dnslb.compat.address_override_encoding import decode_override
 from dnslb.decide.events_and_actions import (
     Committed,
     LeaseChanged,
@@ -26,7 +25,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Plan, RRsetKey, VerificationReport
 from dnslb.model.election.lease import Lease
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
@@ -114,7 +113,7 @@ class ReconstructedState:
             del self._changes_by_id[next(iter(self._changes_by_id))]
 
     def _add_event(self, line: line_format.AnyLine) -> None:
-        old_checkpoint = self.stored_state.checkpoint
+        old_state = self.stored_state
         match self._event_reader.try_decode(line, self._on_skip):
             case SettingsChanged(settings):
                 self.settings = settings
@@ -133,11 +132,10 @@ class ReconstructedState:
                 self.guard_updated_wall = self.now.wall - guard_age_s
                 if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
-                    checkpoint = state.checkpoint
                     at_wall = self.now.wall
-                    for change in changes_between(old_checkpoint, checkpoint, at_wall, reason):
+                    for change in changes_between(old_state, state, at_wall, reason):
                         self._add_change(change)
-            case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:
+            case Committed(_, state) if state.guard != old_state.guard:
                 self.guard_updated_wall = self.now.wall
 
     def _add_loadbalancer(self, line: line_format.LoadBalancerLine) -> None:
@@ -154,7 +152,7 @@ class ReconstructedState:
             table.pop(name, None)
 
     @property
-    def stored_state(self) -> StoredState:
+    def stored_state(self) -> State:
         return self._event_reader.state
 
     @property
@@ -178,8 +176,8 @@ class ReconstructedState:
     @property
     def expanded_settings(self) -> Settings:
         """The settings with the stored discovered names, endpoints and auto-detected checks."""
-        checkpoint = self.stored_state.checkpoint
-        return self.settings.with_discovery(checkpoint.found, checkpoint.checks)
+        state = self.stored_state
+        return self.settings.with_discovery(state.discovered, state.auto_checks)
 
     def status(self, at_wall: float) -> tuple[Status, Now]:
         """Return the status and the clock readings at time ``at_wall``.
@@ -239,7 +237,7 @@ class ReconstructedState:
                     verdict=Verdict(ep_line.state, ep_line.ups, ep_line.downs, ep_line.unknowns),
                     counts_as=ep_line.counts_as,
                     since_wall=ep_line.since_wall,
-                    override=ep_line.override and decode_override(ep_line.override),
+                    override=ep_line.override,
                     published=ep_line.published,
                     flap_count=ep_line.flaps,
                     reason=ep_line.reason,
@@ -274,7 +272,7 @@ class ReconstructedState:
 
         A follower does not read zones, so its result comes from the state that the leader stored.
         """
-        owned_rrsets_by_key = self.stored_state.checkpoint.owned
+        owned_rrsets_by_key = self.stored_state.owned
         rrsets = [owned_rrsets_by_key.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
         if self._lease is not None or not any(rrsets):
             return None if line.published is None else tuple(line.published)

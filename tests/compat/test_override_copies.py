@@ -58,7 +58,7 @@ def test_clear_of_one_copy_holds_and_later_names_still_inherit(
     sim.state = sim.state.apply(ClearOverrides(((WWW, CHECK),)))
     sim = upgrade(sim, WWW_LB, API_LB, LATER_LB)
     assert [sim.dns(name) for name in (WWW, API, LATER)] == [(IP_1, IP_2), (IP_1,), (IP_1,)]
-    assert len(sim.state.facts.overrides) == 1
+    assert len(sim.state.overrides) == 1
 
 
 @pytest.mark.slow
@@ -67,7 +67,7 @@ def test_clear_of_all_copies_ends_the_command(sim: ControllerSim, upgrade: Resta
     sim.state = sim.state.apply(ClearOverrides(tuple(sim.state.operator.overrides)))
     sim = upgrade(sim, WWW_LB, API_LB, LATER_LB)
     assert sim.dns(WWW) == sim.dns(LATER) == (IP_1, IP_2)
-    assert not sim.state.facts.overrides
+    assert not sim.state.overrides
 
 
 @with_and_without_records
@@ -114,7 +114,7 @@ def test_random_overrides_are_stable_and_survive_the_loss_of_their_records(seed:
     restarted = restart(sim, *lbs).state
     assert (restarted.operator, restarted.facts.overrides) == (
         state.operator,
-        state.facts.overrides,
+        state.overrides,
     )
     in_effect = sim.status.operator.overrides
     rebuilt = restart_after_older_leader(sim, *lbs).status.operator.overrides

@@ -14,7 +14,7 @@ from dnslb.election.raft.storage.command_codec import decode_cmd, encode_cmd
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, settings
 
 WWW = "www.example.org"
@@ -34,7 +34,7 @@ def drain_override(subject: str) -> Override:
 )
 def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_id: str) -> None:
     changes = SetOverrides((drain_override(subject),)), ClearOverrides(((WWW, subject),))
-    saved_state = state_codec.SavedState(StoredState().apply(changes[0]))
+    saved_state = state_codec.SavedState(State().apply(changes[0]))
     encoded_bytes = state_codec.to_bytes(saved_state)
     assert json.loads(encoded_bytes)["content"]["overrides"][0]["endpoint"] == stored_id
     assert state_codec.from_bytes(encoded_bytes, "it") == saved_state
@@ -68,7 +68,7 @@ def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(
     sim.wait(30)
     assert sim.command("drain", reserved_endpoint.id).ok
     assert sim.dns(WWW) == (other_endpoint.address,)
-    state_bytes = state_codec.to_bytes(state_codec.SavedState(StoredState(sim.state.operator)))
+    state_bytes = state_codec.to_bytes(state_codec.SavedState(State(sim.state.operator)))
     assert state_codec.from_bytes(state_bytes, "it").state.operator == sim.state.operator
     if is_endpoint_removed:
         sim.feed(SettingsChanged(settings(LoadBalancer(WWW, (other_endpoint,)))))

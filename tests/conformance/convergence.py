@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.ports import Provider
 from tests.conformance.provider import (
     TOKEN,
@@ -41,7 +41,7 @@ class ControllerWithProvider:
         provider: Provider,
         *balancers: LoadBalancer,
         limits: CallLimits | None = None,
-        state: StoredState | None = None,
+        state: State | None = None,
         download_interval_s: float = 25.0,
         adopt_existing: bool = True,
     ) -> None:
@@ -53,7 +53,7 @@ class ControllerWithProvider:
             adopt_existing=adopt_existing,
             download_interval_s=download_interval_s,
         )
-        self.sim = ControllerSim(sim_settings, state=state or StoredState(), holds_writes=True)
+        self.sim = ControllerSim(sim_settings, state=state or State(), holds_writes=True)
         self.sim.holds_reads = True
         self.write_times: list[float] = []
         """When each write was made."""

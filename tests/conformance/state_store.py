@@ -16,23 +16,27 @@ from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.state.facts import ActiveName, Facts, RecordFacts
-from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.state.stored_state import (
+from dnslb.model.operator_commands import Approval, Override, Pause
+from dnslb.model.state.decision_rows import (
     Flaps,
     GuardState,
     HeldWithdrawals,
     OwnedRRset,
+    WithdrawalWindow,
+)
+from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.state.stored_state import (
     RecordAutoChecks,
     RecordDecisions,
     RecordDiscovered,
     RecordIncidents,
+    State,
     StateChange,
-    StoredState,
-    WithdrawalWindow,
 )
+from dnslb.model.state.table_rows import ActiveName
+from dnslb.model.state.tables import RowChange
 from dnslb.ports import StateStore
+from tests.state_changes import approve, set_overrides, set_pause
 
 WWW_KEY = RRsetKey("www.example.org", "A")
 GUARD_MEMORY = GuardState(
@@ -41,10 +45,10 @@ GUARD_MEMORY = GuardState(
     {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
     3,
 )
-DRAIN = SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),))
-PAUSE = SetPause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
+DRAIN = set_overrides(Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0))
+PAUSE = set_pause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
 DECISIONS = RecordDecisions({WWW_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD_MEMORY)
-APPROVAL = Approve((Approval("abcd", "kim", 1.0),))
+APPROVAL = approve(Approval("abcd", "kim", 1.0))
 INCIDENTS = RecordIncidents(
     (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
 )
@@ -59,7 +63,7 @@ AUTO_CHECKS = RecordAutoChecks(
         "gone.example.org": None,
     }
 )
-FACTS = RecordFacts(Facts(active_names={"www.example.org": ActiveName(1.5, "ab")}))
+FACTS = RowChange(State(active_names={"www.example.org": ActiveName(1.5, "ab")}))
 CHANGES: tuple[StateChange, ...] = (
     DRAIN,
     FACTS,
@@ -72,8 +76,8 @@ CHANGES: tuple[StateChange, ...] = (
 )
 
 
-def state_after(*changes: StateChange) -> StoredState:
-    state = StoredState()
+def state_after(*changes: StateChange) -> State:
+    state = State()
     for change in changes:
         state = state.apply(change)
     return state
@@ -101,17 +105,17 @@ class StateStoreHarness(Protocol):
         """Corrupt the stored state."""
 
 
-class PublishedStates(list[tuple[StoredState, float]]):
+class PublishedStates(list[tuple[State, float]]):
     def __init__(self) -> None:
         super().__init__()
         self.update_event = trio.Event()
 
-    def __call__(self, state: StoredState, age_s: float) -> None:
+    def __call__(self, state: State, age_s: float) -> None:
         self.append((state, age_s))
         self.update_event.set()
         self.update_event = trio.Event()
 
-    async def wait_for_state(self, state: StoredState) -> float:
+    async def wait_for_state(self, state: State) -> float:
         """Wait for the state, and return its age."""
         with trio.fail_after(30):
             while not self or self[-1][0] != state:
@@ -142,7 +146,7 @@ class StateStoreSuite:
         self, store_harness: StateStoreHarness
     ) -> None:
         async with store_harness.open() as (_, states):
-            assert states == [(StoredState(), 0.0)]
+            assert states == [(State(), 0.0)]
 
     async def test_proposed_state_survives_a_restart(
         self, store_harness: StateStoreHarness

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.daemon.facts_table import FactsTable
+from dnslb.daemon.stored_table import StoredTable
 from dnslb.errors import StoreError
-from dnslb.model.state.facts import AddressOwner
+from dnslb.model.state.table_rows import AddressOwner
 from tests.daemon.notify.notifier_harness import FakeStore
 
 RETRY_S = 10.0
@@ -25,13 +25,13 @@ class Rig:
 
     def __init__(self) -> None:
         self.failures: list[StoreError] = []
-        self.table = FactsTable[AddressOwner]("address_owners", self.failures.append)
+        self.table = StoredTable[AddressOwner]("address_owners", self.failures.append)
         self.store = FakeStore()
         self.store.delay_s = 1.0
 
     async def stored_after(self, wait_s: float) -> dict[str, AddressOwner]:
         await trio.sleep(wait_s)
-        return dict(self.store.state.facts.address_owners)
+        return dict(self.store.state.address_owners)
 
     async def fail_to_save(self, rows: dict[str, AddressOwner], duration_s: float) -> None:
         self.store.error = "the disk is full"

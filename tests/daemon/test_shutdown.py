@@ -38,4 +38,4 @@ async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Pat
                 break
         instance.stop()
     state = await StateFileStore(tmp_path / "state/notified.json", Clock()).read()
-    assert ALERT_KEY in state.facts.hold_downs
+    assert ALERT_KEY in state.hold_downs

@@ -63,7 +63,7 @@ from dnslb.model.election.lease import FencingToken, Lease, Takeover
 from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
-from dnslb.model.state.stored_state import ActivateConfig, StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.providers.common import marker
@@ -139,7 +139,7 @@ class ControllerSim:
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
     has_serial_decreased: bool = False
-    state: StoredState = field(default_factory=StoredState)
+    state: State = field(default_factory=State)
     now: Now = Now(1000.0, 1000.0, 1_700_000_000.0)
     write_failures: deque[Failure] = field(default_factory=deque)
     read_failures: deque[Failure] = field(default_factory=deque)
@@ -252,7 +252,9 @@ class ControllerSim:
                     return [
                         CommitFailed(ticket, self.commit_errors.popleft(), self.is_commit_uncertain)
                     ]
-                if self.activation_error and any(isinstance(c, ActivateConfig) for c in changes):
+                if self.activation_error and any(
+                    "active_config" in getattr(c, "replaced", ()) for c in changes
+                ):
                     return [CommitFailed(ticket, self.activation_error)]
                 for change in changes:
                     self.state = self.state.apply(change)

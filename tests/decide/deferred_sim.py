@@ -52,7 +52,7 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import GuardSettings, ProviderSettings, Settings
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import UNKNOWN, Report
 from dnslb.providers.common import marker
@@ -130,7 +130,7 @@ class DeferredControllerSim:
         self.markers_by_zone: dict[str, FencingToken] = {}
         self.now = Now(1000.0, 1000.0, 1_700_000_000.0)
         self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN_RECORDS)
-        self.state = StoredState()
+        self.state = State()
         self.last_commit_at = self.now
         self.configurations = make_reload_configurations()
         self.settings = self._make_settings(self.configurations[0])

@@ -114,7 +114,7 @@ class RandomWalk(DeferredControllerSim):
         self, lb: LoadBalancer, change: Change, override_kind_by_ip: Mapping[str, str]
     ) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
-        window = self.state.checkpoint.guard.window
+        window = self.state.guard.window
         charged_withdrawals = window.withdrawn if window else frozenset()
         for address in change.withdrawals:
             if (
@@ -165,7 +165,7 @@ class RandomWalk(DeferredControllerSim):
 
     def on_commit(self) -> None:
         """Check that stored budgets are shares of what was published when the window opened."""
-        window = self.state.checkpoint.guard.window
+        window = self.state.guard.window
         if window is None:
             return
         published_total = sum(window.base.values())
@@ -191,7 +191,7 @@ class RandomWalk(DeferredControllerSim):
         history = self.controller._history
         assert len(history._created_wall) <= 100
         assert len(history.failures_by_id) <= 100
-        assert {key.name for key in self.state.checkpoint.owned} <= self.all_names
+        assert {key.name for key in self.state.owned} <= self.all_names
 
     # ------------------------------------------------------------------------------ the walk
 
@@ -372,7 +372,7 @@ class RandomWalk(DeferredControllerSim):
         assert not [c for c in self.status.changes if c.state in ("pending", "held", "applying")]
         assert {alert.kind for alert in self.status.attention} <= {"released"}
         assert not self.state.operator.approvals
-        assert not self.state.operator.dropped
+        assert not self.state.operator.rejections
         assert not self.pending_command_tickets
         writer, store = self.controller._writer, self.controller._store
         assert not writer.in_flight.approvals

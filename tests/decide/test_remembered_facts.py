@@ -77,7 +77,7 @@ def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(
     confirmations = (ConfirmedRRset(e, 1.0) for e in sim.expected_rrsets_by_zone[ZONE].values())
     sim.feed(PublicationChecked(VerificationReport(ZONE, tuple(confirmations))))
     sim.wait(1)
-    assert sim.state.facts.lagging_rrsets == {}
+    assert sim.state.lagging_rrsets == {}
 
 
 def test_verify_timeout_continues_when_a_removed_name_returns():
@@ -123,7 +123,7 @@ def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes
     sim.wait(0.2)
     assert blocked_sentences(sim) == []
     sim.wait(2)
-    assert sim.state.facts.failures == {}
+    assert sim.state.failures == {}
 
 
 def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires():
@@ -173,7 +173,7 @@ def test_minute_of_a_possible_failure_ends_only_with_a_majority(interruption):
     assert "possibly-down" in sim.alert_kinds()
     sim.vote_all("up")
     sim.wait(3)
-    assert sim.state.facts.disputes == {}
+    assert sim.state.disputes == {}
 
 
 def test_unknown_health_adds_up_over_restarts():
@@ -198,7 +198,7 @@ def test_new_process_has_time_for_its_first_checks_whatever_is_stored():
     assert "failover-blocked" not in sim.alert_kinds()
     sim.vote_all("up")
     sim.wait(1)
-    assert sim.state.facts.unknown_names == {}
+    assert sim.state.unknown_names == {}
 
 
 def test_zone_error_becomes_critical_on_time_after_a_clock_step():
@@ -246,7 +246,7 @@ def test_reload_takes_effect_after_a_brief_loss_of_the_lease(term, active_digest
     sim.feed(LeaseChanged(None))
     sim.feed(SettingsChanged(settings(make_balancer(WWW, A, B, IP_C), digest="new")))
     sim.feed(LeaseChanged(sim.make_lease(term=term)))
-    assert sim.state.checkpoint.precedent.digest == active_digest
+    assert sim.state.active_config.digest == active_digest
 
 
 @pytest.mark.parametrize("fails_during_pause", [False, True])
@@ -265,7 +265,7 @@ def test_down_after_continues_over_a_restart_during_a_pause(fails_during_pause):
     assert sim.command("resume").ok
     sim.wait(5)
     assert sim.dns(WWW) == (B,)
-    assert sim.state.facts.failures == {}
+    assert sim.state.failures == {}
 
 
 def test_pause_does_not_store_the_failure_of_a_withdrawn_address():
@@ -273,7 +273,7 @@ def test_pause_does_not_store_the_failure_of_a_withdrawn_address():
     sim.vote_all({A: "down"})
     assert sim.command("pause").ok
     sim.wait(10)
-    assert sim.state.facts.failures == {}
+    assert sim.state.failures == {}
 
 
 def test_down_after_continues_over_a_restart_during_a_force_up():
@@ -288,7 +288,7 @@ def test_down_after_continues_over_a_restart_during_a_force_up():
     assert sim.command("clear", A, insist=True).ok
     sim.wait(5)
     assert sim.dns(WWW) == (B,)
-    assert sim.state.facts.failures == {}
+    assert sim.state.failures == {}
 
 
 def test_failure_in_a_rejected_withdrawal_keeps_its_start_over_a_restart():
@@ -312,8 +312,8 @@ def test_failures_kept_on_purpose_leave_room_for_a_pending_failover(monkeypatch)
     assert sim.command("force-up", IP_C, insist=True).ok
     sim.vote_all({IP_C: "down"})
     sim.wait(10)
-    assert len(sim.state.facts.failures) == 2
+    assert len(sim.state.failures) == 2
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
     sim.vote_all({A: "down"})
     sim.wait(10)
-    assert sorted(sim.state.facts.failures) == [f"n0.{ZONE} {IP_C}", f"{WWW} {A}"]
+    assert sorted(sim.state.failures) == [f"n0.{ZONE} {IP_C}", f"{WWW} {A}"]

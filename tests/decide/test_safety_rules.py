@@ -308,7 +308,7 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
     sim.vote_all({"192.0.2.1": "down"})
     action_types = [type(action) for action in recorded_actions]
     assert action_types[:2] == [Commit, ApplyPlan]
-    window = sim.state.checkpoint.guard.window
+    window = sim.state.guard.window
     assert window is not None
     assert (NAME, "192.0.2.1") in window.withdrawn
     sim.commit_errors.append("no space left on device")

@@ -68,7 +68,7 @@ class DiscoveryHarness:
 
     def _apply_result(self, targets_by_source: DiscoveredTargets) -> None:
         self.results.append(targets_by_source)
-        self.discovery.set_stored_targets({**self.discovery.targets, **targets_by_source})
+        self.discovery.use_stored({**self.discovery.targets, **targets_by_source})
 
     def discovered_hosts(self, source: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.targets.get(source, ())}
@@ -129,7 +129,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     alert: str,
 ) -> None:
     harness = DiscoveryHarness(NAME, name="*.provider.example")
-    harness.discovery.set_stored_targets({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
+    harness.discovery.use_stored({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
     harness.down_addresses = {IP_B}
     harness.resolver.addresses_by_name = {
         NAME: (IP_A,),
@@ -219,7 +219,7 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
 async def test_new_leader_starts_from_current_discovered_endpoints(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discovery_harness.discovery.set_stored_targets(
+    discovery_harness.discovery.use_stored(
         {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
     )
     discovery_harness.resolver.addresses_by_name[NAME] = (IP_B,)
@@ -403,7 +403,7 @@ async def test_too_many_addresses_change_nothing(
 async def lapse_lease(harness: DiscoveryHarness, stored_meanwhile: DiscoveredTargets) -> None:
     harness.discovery.set_leading(False)
     await trio.sleep(1)
-    harness.discovery.set_stored_targets({**harness.discovery.targets, **stored_meanwhile})
+    harness.discovery.use_stored({**harness.discovery.targets, **stored_meanwhile})
     harness.discovery.set_leading(True)
     await trio.sleep(61)
 

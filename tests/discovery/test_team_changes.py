@@ -59,7 +59,7 @@ async def test_unreadable_source_holds_only_the_names_that_it_could_declare(scop
     platform.sources[0].objects = []
     await platform.run(630, step_s=30)
     assert (WEB in platform.sim.status.loadbalancers) == is_held
-    assert not platform.sim.state.facts.reservations
+    assert not platform.sim.state.reservations
 
 
 @pytest.mark.parametrize("scope", ["blog", "*"])
@@ -114,7 +114,7 @@ async def test_page_outlasts_a_restart_with_unreadable_sources_and_ends_with_the
     assert platform.sim.command("release", WEB).ok
     await platform.run(20)
     assert (platform.sim.dns(WEB), platform.pages) == ((IP_A,), [])
-    assert list(platform.sim.state.checkpoint.found) == [DECLARED + WEB]
+    assert list(platform.sim.state.discovered_endpoints) == [DECLARED + WEB]
 
 
 @pytest.mark.slow
@@ -124,7 +124,7 @@ async def test_reserved_name_that_is_no_longer_claimed_does_not_page():
     for source in platform.sources:
         source.objects = []
     await platform.run(4)
-    assert (platform.pages, platform.sim.state.checkpoint.found) == ([], {})
+    assert (platform.pages, platform.sim.state.discovered_endpoints) == ([], {})
 
 
 def test_claim_beyond_the_limit_displaces_no_smaller_one():

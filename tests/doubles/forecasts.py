@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dnslb.decide.steps import run_to_completion
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.operator_commands import Command, Cordon, OperatorState
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.command_forecast import CommandForecast, CommandOutcome, NameOutcome
 from dnslb.model.views.status import LoadBalancerView, Status
 from tests.decide.controller_sim import ControllerSim, settings
@@ -40,7 +40,7 @@ def _sim_like(views: Sequence[LoadBalancerView], status: Status) -> ControllerSi
     sim = ControllerSim(
         settings(*map(_to_balancer, views), adopt_existing=True),
         zones=tuple(view.name for view in views),
-        state=StoredState(OperatorState(by_key, status.operator.pauses)),
+        state=State(OperatorState(by_key, status.operator.pauses)),
         now=status.at,
     )
     for view in views:

@@ -54,7 +54,7 @@ class NameDiscoveryHarness:
 
     def store(self, discoveries):
         targets_by_source = {**self.discovery.targets, **discoveries}
-        self.discovery.set_stored_targets(
+        self.discovery.use_stored(
             {source: targets for source, targets in targets_by_source.items() if targets}
         )
 

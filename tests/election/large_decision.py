@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import (
+from dnslb.model.state.decision_rows import (
     Flaps,
     GuardState,
     LbAddress,
     OwnedRRset,
-    RecordDecisions,
     WithdrawalWindow,
 )
+from dnslb.model.state.stored_state import RecordDecisions
 
 SHARED_ADDRESS = "192.0.2.1"
 

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.state.stored_state import (
+from dnslb.model.operator_commands import Approval, Override, Pause
+from dnslb.model.state.decision_rows import (
     Flaps,
     GuardState,
     HeldWithdrawals,
     OwnedRRset,
-    RecordDecisions,
-    StateChange,
     WithdrawalWindow,
 )
+from dnslb.model.state.stored_state import RecordDecisions, StateChange
+from tests.state_changes import approve, set_overrides, set_pause
 
 RRSET_KEY = RRsetKey("www.example.org", "A")
 STATE_CHANGES: tuple[StateChange, ...] = (
-    SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),)),
-    SetPause(Pause("", "audit", "kim", 1.0, 9.0)),
-    Approve((Approval("abcd", "kim", 1.0),)),
+    set_overrides(Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0)),
+    set_pause(Pause("", "audit", "kim", 1.0, 9.0)),
+    approve(Approval("abcd", "kim", 1.0)),
     RecordDecisions(
         {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
         GuardState(

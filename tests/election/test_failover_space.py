@@ -15,9 +15,10 @@ from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import StateDirectoryMonitor
 from dnslb.errors import StoreError
-from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.operator_commands import Pause
 from tests.election.raft.daemons import RaftDaemon
 from tests.fake_clock import FakeClock
+from tests.state_changes import set_pause
 
 FAILOVER_BYTES = 50_000
 
@@ -47,7 +48,7 @@ class KeptStore:
 
     async def grow_by(self, size_bytes: int) -> None:
         pauses = (
-            SetPause(Pause(f"z{i}.example", "x" * 100, "kim", 1.0))
+            set_pause(Pause(f"z{i}.example", "x" * 100, "kim", 1.0))
             for i in range(size_bytes // 250)
         )
         await self.store.propose(tuple(pauses))

@@ -13,9 +13,10 @@ from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import StateDirectoryMonitor
 from dnslb.errors import CommandRefused, LocalError, StoreError
-from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.operator_commands import Pause
 from tests.election.raft.daemons import RaftDaemon
 from tests.fake_clock import FakeClock
+from tests.state_changes import set_pause
 
 
 class MonitoredStore:
@@ -31,7 +32,7 @@ class MonitoredStore:
         )
 
     async def store_pause(self, scope: str) -> None:
-        await self.store.propose((SetPause(Pause(scope, "why", "kim", 1.0)),))
+        await self.store.propose((set_pause(Pause(scope, "why", "kim", 1.0)),))
 
     async def read_paused_scopes(self, name: str = "state.json") -> set[str]:
         state = await StateFileStore(self.path / name, FakeClock()).propose(())

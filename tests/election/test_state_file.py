@@ -18,23 +18,21 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, Approve
-from dnslb.model.state.stored_state import (
-    Checkpoint,
-    OwnedRRset,
-    StoredState,
-)
+from dnslb.model.operator_commands import Approval
+from dnslb.model.state.decision_rows import OwnedRRset
+from dnslb.model.state.stored_state import State
 from tests.election.large_decision import mass_withdrawal
 from tests.election.sample_data import STATE_CHANGES
 from tests.fake_clock import FakeClock
+from tests.state_changes import approve
 
 
-async def load_state(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
+async def load_state(path: Path, clock: FakeClock) -> tuple[State, float]:
     """Return what a new process publishes at startup."""
-    publications: list[tuple[StoredState, float]] = []
+    publications: list[tuple[State, float]] = []
     publish_event = trio.Event()
 
-    def publish(state: StoredState, age_s: float) -> None:
+    def publish(state: State, age_s: float) -> None:
         publications.append((state, age_s))
         publish_event.set()
 
@@ -65,7 +63,7 @@ async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path
 
 def test_changed_discovery_results_are_verified_before_they_are_stored() -> None:
     def state_with(found: dict[str, tuple[Target, ...]]) -> SavedState:
-        return SavedState(StoredState(checkpoint=Checkpoint(found=found)))
+        return SavedState(State(checkpoint=State(found=found)))
 
     old_targets = {"a": (Target("192.0.2.1"),), "b": (Target("192.0.2.2"),)}
     previous = state_with(old_targets)
@@ -84,7 +82,7 @@ def test_only_changed_records_are_encoded_and_no_earlier_version_is_cached(monke
             RRsetKey("stable.example.org", "A"): OwnedRRset("example.org", 60, ("192.0.2.9",)),
             RRsetKey("www.example.org", "A"): OwnedRRset("example.org", 60, (address,)),
         }
-        state = SavedState(StoredState(checkpoint=Checkpoint(owned)))
+        state = SavedState(State(checkpoint=State(owned)))
         assert from_bytes(to_bytes(state), "the file") == state
     labels = [call.args[0].name.partition(".")[0] for call in encode_row.call_args_list]
     assert labels == ["stable", "www", "www", "www"]
@@ -101,8 +99,8 @@ def test_records_keep_their_values_and_order_whatever_was_encoded_before() -> No
             owned.pop(key, None)
         if rng.random() < 0.7:
             owned[key] = rng.choice(rrsets)
-        data = to_bytes(SavedState(StoredState(checkpoint=Checkpoint(owned))))
-        assert [*from_bytes(data, "the file").state.checkpoint.owned.items()] == [*owned.items()]
+        data = to_bytes(SavedState(State(checkpoint=State(owned))))
+        assert [*from_bytes(data, "the file").state.owned.items()] == [*owned.items()]
 
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:
@@ -113,7 +111,7 @@ async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: P
 
 
 async def test_a_missing_file_is_a_first_start(tmp_path: Path) -> None:
-    assert await load_state(tmp_path / "state.json", FakeClock()) == (StoredState(), 0.0)
+    assert await load_state(tmp_path / "state.json", FakeClock()) == (State(), 0.0)
 
 
 def apply_corruption(data: bytes, corruption: str) -> bytes:
@@ -143,7 +141,7 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, corruption: str)
 
 async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    old_state = StoredState().apply(STATE_CHANGES[0])
+    old_state = State().apply(STATE_CHANGES[0])
     path.write_bytes(to_bytes(SavedState(old_state, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
     assert await store.begin_run() == StartupState(7, is_clean_start=True)
@@ -163,7 +161,7 @@ async def test_a_full_disk_at_any_step_leaves_the_old_state(
     tmp_path: Path, failing_function: str
 ) -> None:
     path = tmp_path / "state.json"
-    path.write_bytes(to_bytes(SavedState(StoredState().apply(STATE_CHANGES[0]))))
+    path.write_bytes(to_bytes(SavedState(State().apply(STATE_CHANGES[0]))))
     store = StateFileStore(path, FakeClock())
     old_state = (await load_state(path, FakeClock()))[0]
     module = os if failing_function == "rename" else singleton
@@ -225,7 +223,7 @@ async def test_concurrent_proposals_are_all_stored(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         for i in range(10):
             approval = Approval(f"id{i}", "kim", 1.0)
-            nursery.start_soon(store.propose, (Approve((approval,)),))
+            nursery.start_soon(store.propose, (approve(approval),))
     state, _ = await load_state(tmp_path / "state.json", FakeClock())
     assert set(state.operator.approvals) == {f"id{i}" for i in range(10)}
 

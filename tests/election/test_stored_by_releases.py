@@ -29,6 +29,7 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.daemon.notify.notifier_store import NotifierStore
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ClaimedState,
@@ -39,7 +40,13 @@ from dnslb.election.raft.consensus.log import COMMAND_TYPE, StoredMember
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import SlotFile, StateFileStore
-from dnslb.election.state_codec import FORMAT_MAX, SavedState, from_bytes, from_snapshot, to_bytes
+from dnslb.election.state_codec import (
+    FORMAT_VERSION,
+    SavedState,
+    from_bytes,
+    from_snapshot,
+    to_bytes,
+)
 from dnslb.errors import StoreError
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder
@@ -95,7 +102,7 @@ def open_raft_directory(directory: Path) -> tuple[StoredMember, ReplicatedStateM
         applied_index = member.snapshot.index
     for entry in member.entries:
         if entry.position > applied_index and entry.command[:1] == COMMAND_TYPE:
-            machine.apply(entry.position, entry.command[2:])
+            machine.apply(entry.position, entry.command[1], entry.command[2:])
     return member, machine
 
 
@@ -141,11 +148,15 @@ async def test_state_file_opens_and_loses_nothing_when_written(
 
 
 @pytest.mark.parametrize("release", releases_since("0.6.0"))
-def test_own_store_of_an_instance_opens(release: str, tmp_path: Path) -> None:
+async def test_own_store_of_an_instance_opens_and_loses_nothing_when_written(
+    release: str, tmp_path: Path
+) -> None:
     expected = read_expected(release)
     tables = expected["instance_tables"] | pick(expected["tables"], "incidents")
-    saved_state = open_state_file(extract(release, "notified.json", tmp_path))
-    assert describe(saved_state) == tables | expected["metadata"]
+    path = extract(release, "notified.json", tmp_path)
+    assert to_plain(await NotifierStore(path).propose(())) == tables
+    assert json.loads(SlotFile(path).read())["format"] == FORMAT_VERSION
+    assert to_plain(await NotifierStore(path).read()) == tables
 
 
 @pytest.mark.parametrize("name", ["raft-log", "raft-both", "raft-snapshot"])
@@ -233,7 +244,9 @@ def test_files_of_a_running_daemon_open(release: str, tmp_path: Path) -> None:
 
 
 def test_state_with_a_newer_format_version_is_refused() -> None:
-    document = json.loads(to_bytes(SavedState(epoch=7))) | {"format": FORMAT_MAX + 1}
-    message = f"it has format {FORMAT_MAX + 1}, but this dnslb reads only up to {FORMAT_MAX}"
+    document = json.loads(to_bytes(SavedState(epoch=7))) | {"format": FORMAT_VERSION + 1}
+    message = (
+        f"it has format {FORMAT_VERSION + 1}, but this dnslb reads only up to {FORMAT_VERSION}"
+    )
     with pytest.raises(StoreError, match=message):
         from_bytes(json.dumps(document).encode(), "it")

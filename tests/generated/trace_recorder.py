@@ -26,7 +26,7 @@ from unittest import mock
 import msgspec
 import trio
 
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
 from tests.generated import simulation
 from tests.generated.__main__ import scenarios
 from tests.generated.ground_truth import GroundTruth
@@ -56,16 +56,16 @@ def record_trace(scenario: Scenario, directory_name: str) -> dict[str, list[str]
     log: list[str] = []
     state_changes: list[str] = []
     violations: list[str] = []
-    apply_change = StoredState.apply
+    apply_change = State.apply
 
-    def record_change(state: StoredState, change: StateChange) -> StoredState:
+    def record_change(state: State, change: StateChange) -> State:
         # Like the stored form, this does not tell a tuple from a named tuple.
         content = f"{type(change).__name__} {msgspec.to_builtins(change)}"
         state_changes.append(f"{trio.current_time():7.2f} {MEMBER.get()} {content}")
         return apply_change(state, change)
 
     with (
-        mock.patch.object(StoredState, "apply", record_change),
+        mock.patch.object(State, "apply", record_change),
         mock.patch.object(simulation, "ScenarioRunner", wraps=simulation.ScenarioRunner) as runner,
         mock.patch.object(simulation, "_scenario_directory", return_value=_reserve(directory_name)),
     ):

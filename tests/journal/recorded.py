@@ -21,8 +21,8 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.replay import ReplayedStep, replay_journal
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
+from dnslb.model.state.decision_rows import GuardState
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import GuardState
 from dnslb.model.views.status import LogEntry, Status
 from tests.decide.controller_sim import ControllerSim
 
@@ -65,11 +65,11 @@ class RecordingController:
         match event:
             case StateLoaded(state, age_s):
                 self._guard_memory, self.guard_updated_mono = (
-                    state.checkpoint.guard,
+                    state.guard,
                     now.mono - age_s,
                 )
-            case Committed(_, state) if state.checkpoint.guard is not self._guard_memory:
-                self._guard_memory, self.guard_updated_mono = state.checkpoint.guard, now.mono
+            case Committed(_, state) if state.guard is not self._guard_memory:
+                self._guard_memory, self.guard_updated_mono = state.guard, now.mono
         actions = self._controller.step(event, now)
         if self.drops_records:
             self._encoder.track_state(event, now, actions)

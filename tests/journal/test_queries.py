@@ -35,7 +35,8 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.election.cluster import MemberResponses
-from dnslb.model.state.stored_state import OwnedRRset, StoredState
+from dnslb.model.state.decision_rows import OwnedRRset
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.availability import AvailabilityStats
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -211,7 +212,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     )
     states = [follower_sim.state]
     for commit in leader_sim.commits:
-        states.append(reduce(StoredState.apply, commit.changes, states[-1]))
+        states.append(reduce(State.apply, commit.changes, states[-1]))
         follower_sim.feed(StateLoaded(states[-1], 0.0))
     assert [text for kind, text in follower_sim.log if kind == "elsewhere"] == [
         f"{NAME} A: {description}: applied by the leader"

@@ -41,7 +41,9 @@ class NumberStateMachine:
     def __init__(self) -> None:
         self.numbers: list[int] = []
 
-    def apply(self, index: int, data: bytes) -> object:
+    can_save = True
+
+    def apply(self, index: int, version: int, data: bytes) -> object:
         self.numbers.append(int(data))
         return len(self.numbers)
 

@@ -22,10 +22,10 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     kubeconfigs = KubeconfigSelector(config.kubernetes.kubeconfig if config.kubernetes else None)
     released_rrsets: ReleasedRRsets = {} if config.kubernetes else None
     reader = partial(read_names_once, settings, make_resolver, kubeconfigs, released_rrsets)
-    targets_by_name, problems = run_async(reader)
+    discovered, problems = run_async(reader)
 
     def expand_config(cfg: Config) -> Config:
-        lbs = discovered_loadbalancers(cfg.name_tables, targets_by_name, settings.dns_names, {})
+        lbs = discovered_loadbalancers(cfg.name_tables, discovered, settings.dns_names, {})
         provider_configs = tuple(map(expand_config, cfg.providers))
         return replace(cfg, loadbalancers=(*cfg.loadbalancers, *lbs), providers=provider_configs)
 

@@ -60,7 +60,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
         store.commit(restore(saved_state, member, cluster_id=cluster_id, epoch=epoch))
     n_overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
     print(f"{member.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
-    n_records = len(saved_state.state.checkpoint.owned)
+    n_records = len(saved_state.state.owned)
     print(f"Restored {plural(n_records, 'managed record')} and {plural(n_overrides, 'override')}.")
     print("Start dnslb on this host, then add the other members with dnslbctl raft add-voter.")
     if len(config.agents) > 1:

@@ -91,10 +91,10 @@ def _topic(alert_kind: str) -> str:
 
 def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
-    if entry_of(alert.kind).event == "held" and alert.subject in status.operator.dropped:
+    if entry_of(alert.kind).event == "held" and alert.subject in status.operator.rejections:
         return "the change was rejected"
     is_configured = "lb" not in fields or fields["lb"] in status.loadbalancers
-    if alert.kind == Kind.DROPPED and alert.subject in status.operator.dropped and is_configured:
+    if alert.kind == Kind.DROPPED and alert.subject in status.operator.rejections and is_configured:
         return "the change is not needed at the moment"
     lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.LOOPBACK_PUBLISHED else None
     if lb and any(e.endpoint.address in LOCAL_ONLY_ADDRESSES for e in lb.endpoints):

@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from operator import attrgetter, itemgetter
 
-from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import ANY_SCOPE
+from dnslb.model.state.decision_rows import PROPAGATION_S_MAX
 from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.state.stored_state import PROPAGATION_S_MAX, OwnedRRset
+from dnslb.model.state.stored_state import State
 
 ENTRIES_MAX = 1000
 """The limit on each list of a `ReplacedInstance`, which must fit in one Raft entry."""
 
 
-def with_caches(
-    instance: ReplacedInstance, owned: Mapping[RRsetKey, OwnedRRset], now_wall: float
-) -> ReplacedInstance:
+def with_caches(instance: ReplacedInstance, state: State, now_wall: float) -> ReplacedInstance:
     """Return ``instance`` with the earlier TTLs and the withdrawals that have not expired yet."""
     old_ttls = []
-    withdrawals: list[ReleasedAddress] = []
-    for key, rrset in owned.items():
+    withdrawals = [address for rows in state.released_addresses.values() for address in rows]
+    for key, rrset in state.owned.items():
         ttl = rrset.ttl
         if old_ttl := rrset.old_ttl:
             ttl = max(ttl, old_ttl.served_ttl)
@@ -32,7 +29,6 @@ def with_caches(
                 until_wall = max(until_wall, now_wall + PROPAGATION_S_MAX + old_ttl.served_ttl)
             if until_wall > now_wall:
                 old_ttls.append((plain_name(key.name), until_wall))
-        withdrawals += rrset.released or ()
         for address, until_wall in rrset.withdrawn or ():
             withdrawals.append(ReleasedAddress(key.name, address, ttl, until_wall))
     old_ttls.sort(key=itemgetter(1), reverse=True)

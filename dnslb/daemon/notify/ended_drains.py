@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from dnslb.daemon.facts_table import FactsTable
-from dnslb.model.state.facts import EndedDrain, Facts
+from dnslb.daemon.stored_table import StoredTable
+from dnslb.model.state.notifier_state import NotifierState
 from dnslb.model.state.stored_failures import failure_key, split_failure_key
+from dnslb.model.state.table_rows import EndedDrain
 from dnslb.net.clock import Clock
 
 EndedDrains = dict[str, dict[str, float]]
@@ -17,21 +18,22 @@ log = logging.getLogger(__name__)
 
 
 class EndedDrainStore:
-    """Keeps the rows of `Facts.ended_drains` up to date in ``table``, which the notifier saves."""
+    """Keeps `NotifierState.ended_drains` up to date in ``table``, which the notifier saves."""
 
     def __init__(self, clock: Clock) -> None:
-        self.table = FactsTable[EndedDrain](
+        self.table = StoredTable[EndedDrain](
+            NotifierState,
             "ended_drains",
             partial(log.info, "cannot store the recently ended drains for a restart: %s"),
         )
         self._clock = clock
         self._drains: EndedDrains = {}
 
-    def load(self, facts: Facts) -> EndedDrains:
+    def load(self, state: NotifierState) -> EndedDrains:
         """Return the drains that an earlier process has stored."""
         now = self._clock.now()
-        self.table.load(facts)
-        for key, row in facts.ended_drains.items():
+        self.table.load(state)
+        for key, row in state.ended_drains.items():
             name, address = split_failure_key(key)
             age_s = max(0.0, now.wall - row.ended_wall)
             self._drains.setdefault(name, {})[address] = now.mono - age_s

@@ -9,9 +9,9 @@ from functools import partial
 
 import trio
 
-from dnslb.daemon.facts_table import FactsTable
+from dnslb.daemon.stored_table import StoredTable
 from dnslb.errors import CommandRefused, StoreError
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.stored_state import State
 from dnslb.model.steered_facts import ReplacedRecord, SteeredFacts
 from dnslb.model.steering import SteeringWrite
 from dnslb.net.clock import Clock
@@ -23,7 +23,7 @@ SAVE_INTERVAL_S = 5.0
 
 
 class SteeredFactStore:
-    """The table `Facts.steered_names`. A change applies at once, and is saved in the background.
+    """The table `State.steered_names`. A change applies at once, and is saved in the background.
 
     ``may_store`` returns whether this instance holds the lease, and is not stopping.
     """
@@ -32,7 +32,8 @@ class SteeredFactStore:
         self._store = store
         self._clock = clock
         self._may_store = may_store
-        self._table = FactsTable[SteeredFacts](
+        self._table = StoredTable[SteeredFacts](
+            State,
             "steered_names",
             partial(log.warning, "cannot store the state of steered names; retrying: %s"),
         )
@@ -43,14 +44,14 @@ class SteeredFactStore:
     def rows(self) -> Mapping[str, SteeredFacts]:
         return self._table.rows
 
-    def use_stored(self, facts: Facts) -> None:
+    def use_stored(self, state: State) -> None:
         """Adopt a state from the store. The leader keeps its unsaved changes."""
         unsaved = {}
         if self._may_store():
             stored_rows = self._table.stored_rows
             unsaved = {n: row for n, row in self.rows.items() if row != stored_rows.get(n)}
-        self._table.load(facts)
-        self._table.rows = {**facts.steered_names, **unsaved}
+        self._table.load(state)
+        self._table.rows = {**state.steered_names, **unsaved}
         if self.rows:
             self._was_used.set()
 

@@ -24,8 +24,8 @@ from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.cname import CNAME
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.state.decision_rows import ConfigDigests
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import ConfigDigests
 
 _DIGEST_BYTES = 5
 _FALLBACK_PRIORITY = -1
@@ -201,7 +201,7 @@ class ActiveConfigTracker:
         """
         self.names.configure(settings)
         old_digests = self._local_digests
-        stored_digests_by_name = self._stored.prints
+        stored_digests_by_name = self._stored.by_name
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
@@ -263,7 +263,7 @@ class ActiveConfigTracker:
         if not self._digest:
             return
         if not stored_digests.digest or self._agreed_digest == self._digest:
-            self._names_to_activate = {*stored_digests.prints, *self._local_digests}
+            self._names_to_activate = {*stored_digests.by_name, *self._local_digests}
         new_digests = self._with_local(stored_digests, self._names_to_activate)
         if new_digests == stored_digests:
             self._names_to_activate = set()
@@ -289,14 +289,14 @@ class ActiveConfigTracker:
         """
         if (digests := self.mismatched_config) is None:
             return self.names.missing_names if self._last_inputs else frozenset()
-        missing_keys = digests.prints.keys() - self._local_digests.keys() - self._invalid_names
+        missing_keys = digests.by_name.keys() - self._local_digests.keys() - self._invalid_names
         return {name for name in missing_keys if name not in self._settings.by_name}
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
         digests = self.active_digests
         key = self._key(name)
-        return digests is not None and digests.prints.get(key) != self._local_digests.get(key)
+        return digests is not None and digests.by_name.get(key) != self._local_digests.get(key)
 
     def lacks_endpoints(self, name: str) -> bool:
         """Return whether this instance leads without some of a load balancer's active endpoints.
@@ -307,7 +307,7 @@ class ActiveConfigTracker:
         if (digests := self.mismatched_config) is None:
             return False
         own_digests = _endpoint_digests(self._local_digests.get(name, b""))
-        return not own_digests.issuperset(_endpoint_digests(digests.prints.get(name, b"")))
+        return not own_digests.issuperset(_endpoint_digests(digests.by_name.get(name, b"")))
 
     def _key(self, name: str) -> str:
         """Return what stands for a name in the active configuration: itself, or its table.
@@ -316,7 +316,7 @@ class ActiveConfigTracker:
         """
         lb = self._settings.by_name.get(name)
         digests = self.pending_digests or self._stored
-        return lb.table if lb and lb.table and name not in digests.prints else name
+        return lb.table if lb and lb.table and name not in digests.by_name else name
 
     def allowed_part(self, diff: RRsetDifference) -> RRsetDifference:
         """Return ``diff`` without the changes that need configuration approval.
@@ -330,7 +330,7 @@ class ActiveConfigTracker:
             return diff
         key = self._key(name)
         sources = self._lbs_by_name.get(key, diff.balancer.lb).sources
-        allowed = _without_configuration_changes(diff, digests.prints.get(key), sources)
+        allowed = _without_configuration_changes(diff, digests.by_name.get(key), sources)
         return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
 
     def digests_after_approving(self, names: Iterable[str]) -> ConfigDigests:
@@ -342,12 +342,12 @@ class ActiveConfigTracker:
     def _with_local(self, base_digests: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._invalid_names
         digests_by_name: Mapping[str, bytes] = {
-            **{name: digest for name, digest in base_digests.prints.items() if name not in names},
+            **{name: digest for name, digest in base_digests.by_name.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
         if digests_by_name == self._local_digests:
             return ConfigDigests(self._digest, digests_by_name)
-        if digests_by_name == base_digests.prints:
+        if digests_by_name == base_digests.by_name:
             return base_digests
         # No member has this mixture of two configurations, so none may be preferred for having it.
         return ConfigDigests(_digest(base_digests.digest, self._digest).hex(), digests_by_name)

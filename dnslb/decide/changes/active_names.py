@@ -18,7 +18,9 @@ from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.current_time import Now
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import ActiveName, Facts, RecordFacts, diff_facts
+from dnslb.model.state.stored_state import State
+from dnslb.model.state.table_rows import ActiveName
+from dnslb.model.state.tables import RowChange, diff_tables
 
 ROLLOUT_S_MAX = 24 * 3600.0
 """For this long after a name was added, a new process with the previous names has an old file."""
@@ -43,7 +45,7 @@ class ActiveNameTracker:
         self._reloaded_rows: dict[str, ActiveName] = {}
         self._is_outdated = False
         self.missing_names: frozenset[str] = frozenset()
-        self.pending_change: RecordFacts | None = None
+        self.pending_change: RowChange[State] | None = None
         """What the leader has to store, as of the last `refresh`."""
 
     def configure(self, settings: Settings) -> None:
@@ -60,18 +62,18 @@ class ActiveNameTracker:
             self._reloaded_rows[name] = self._stored_rows[name]
         self._is_outdated |= old_names != self._local_names or bool(self.missing_names)
 
-    def use_stored(self, facts: Facts, now: Now) -> None:
+    def use_stored(self, state: State, now: Now) -> None:
         """Use the stored names. Call this with every loaded state, also on a follower."""
         if self._started_wall is None:
             self._started_wall = now.wall
-            self._initial_rows = facts.active_names
+            self._initial_rows = state.active_names
             self._is_outdated = True
-        self._is_outdated |= facts.active_names is not self._stored_rows
-        self._stored_rows = facts.active_names
+        self._is_outdated |= state.active_names is not self._stored_rows
+        self._stored_rows = state.active_names
 
-    def refresh(self, facts: Facts, now: Now) -> None:
+    def refresh(self, state: State, now: Now) -> None:
         """Update `missing_names` and `pending_change`, as the leader."""
-        self.use_stored(facts, now)
+        self.use_stored(state, now)
         if not (self._is_outdated and self._settings.has_replicas):
             return
         self._is_outdated = False
@@ -85,7 +87,7 @@ class ActiveNameTracker:
         rows = {name: row for name, row in stored_rows.items() if name not in removed_names}
         new_row = ActiveName(now.wall, _digest(stored_rows))
         rows |= dict.fromkeys(sorted(self._local_names - rows.keys()), new_row)
-        self.pending_change = diff_facts(Facts(active_names=stored_rows), Facts(active_names=rows))
+        self.pending_change = diff_tables(State(active_names=stored_rows), State(active_names=rows))
         absent_names = rows.keys() - self._local_names
         self.missing_names = frozenset(absent_names - self._settings.by_name.keys())
 

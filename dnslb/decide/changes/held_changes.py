@@ -13,8 +13,8 @@ from dnslb.decide.changes import reasons
 from dnslb.decide.changes.reasons import FormatReason
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.guard.withdrawal_guard import HoldEpisode, failback_id, held_change_id
-from dnslb.decide.state.undeclared_names import Tombstone
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.discovered_names import Tombstone
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
@@ -271,5 +271,5 @@ def held_change_for_deletion(
 
 def mark_rejected(changes: Iterable[HeldChange], operator_state: OperatorState) -> list[HeldChange]:
     """Return the held changes, with ``dropped_by`` set on those that an operator rejected."""
-    dropped = operator_state.dropped
+    dropped = operator_state.rejections
     return [c._replace(dropped_by=dropped[c.id].by) if c.id in dropped else c for c in changes]

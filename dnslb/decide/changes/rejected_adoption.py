@@ -17,7 +17,7 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
     """Return whether adopting an unmanaged RRset could apply a rejected change, now or later."""
     zone = draft.zone
     inputs = draft.inputs
-    rejections = inputs.operator.dropped
+    rejections = inputs.operator.rejections
     # Releases before 0.4.0 stored only the id of a rejected change.
     rejection_keys = {(rejection.lb, rejection.kind) for rejection in rejections.values()}
     is_named = (key.name, "first-contact") in rejection_keys

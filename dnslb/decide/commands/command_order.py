@@ -34,13 +34,9 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
-    ClearPauses,
     Command,
     CommandRecord,
     OperatorState,
-    RemoveSettledEntries,
-    RequestDeletion,
-    SetPause,
 )
 
 _RESTORING_KINDS = ("clear", "force-up", "resume", "approve")
@@ -153,20 +149,15 @@ def _refuse_if_unordered(
 def _command_effects(
     command: Command, accepted_command: AcceptedCommand, state: OperatorState
 ) -> Iterator[_Effect]:
-    decisions = state.approvals if command.kind == "approve" else state.dropped
+    decisions = state.approvals if command.kind == "approve" else state.rejections
     yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted_command.held_ids)
     if accepted_command.override_edit is not None:
         yield from _override_effects(command, accepted_command.override_edit, state)
     for change in accepted_command.changes:
-        match change:
-            case SetPause(pause):
-                yield _Effect(pause.scope, pause.scope not in state.pauses)
-            case ClearPauses(subjects) | RemoveSettledEntries(names=subjects):
-                yield from (_Effect(subject, True) for subject in subjects)
-            case RequestDeletion(name):
-                yield _Effect(name, name not in state.deletions)
-            case _:
-                pass
+        yield from (_Effect(scope, scope not in state.pauses) for scope in change.updated.pauses)
+        yield from (_Effect(name, name not in state.deletions) for name in change.updated.deletions)
+        for table in ("pauses", "deletions"):
+            yield from (_Effect(subject, True) for subject in change.removed.get(table, ()))
 
 
 def _override_effects(

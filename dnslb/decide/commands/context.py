@@ -14,9 +14,9 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command, OperatorState
 from dnslb.model.override_records import OverrideRecords
+from dnslb.model.state.decision_rows import ConfigDigests, OwnedRRset
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Reservation
-from dnslb.model.state.stored_state import ConfigDigests, OwnedRRset
+from dnslb.model.state.table_rows import Reservation
 
 
 @dataclass(frozen=True, slots=True)

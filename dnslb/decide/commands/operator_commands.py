@@ -31,7 +31,7 @@ from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
-from dnslb.model.balancers.discovered_names import DECLARED, describe_origin
+from dnslb.model.balancers.discovered_names import describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
@@ -40,22 +40,16 @@ from dnslb.model.operator_commands import (
     ANY_SCOPE,
     HELD_CHANGE_ID_PATTERN,
     Approval,
-    Approve,
-    ClearPauses,
     Command,
     Pause,
-    RejectHeldChanges,
-    RemoveSettledEntries,
-    RequestDeletion,
-    SetPause,
 )
-from dnslb.model.state.facts import RecordFacts
 from dnslb.model.state.stored_state import (
-    ActivateConfig,
-    RecordAutoChecks,
-    RecordDiscovered,
-    StateChange,
+    State,
+    remove_rows,
+    replace_fields,
+    update_rows,
 )
+from dnslb.model.state.tables import RowChange
 
 _REASON_LENGTH_MAX = 200
 
@@ -126,7 +120,7 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
     message = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(auto_lbs)),), message)
+    return AcceptedCommand((remove_rows(auto_checks=auto_lbs),), message)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
@@ -150,7 +144,7 @@ def _pause_updates(command: Command, context: CommandContext, now: Now) -> Accep
         note = "replaced that pause"
         if prev.expires_wall != command.expires_wall:
             note += f" with one that lasts{expiry_suffix(command) or ' until resumed'}"
-    return AcceptedCommand((SetPause(pause),), message, notes=(note,))
+    return AcceptedCommand((update_rows(pauses={scope: pause}),), message, notes=(note,))
 
 
 def _resume_updates(command: Command, context: CommandContext) -> AcceptedCommand:
@@ -175,8 +169,8 @@ def _resume_updates(command: Command, context: CommandContext) -> AcceptedComman
     if (wider_pause := _covering_pause(names, remaining_by_scope, context)) is not None:
         cause, advice = _describe_wider_pause(wider_pause)
         message = f"{scope_list} is still paused {cause}"
-        return AcceptedCommand((ClearPauses(scopes),), message, notes=(advice,))
-    return AcceptedCommand((ClearPauses(scopes),), message)
+        return AcceptedCommand((remove_rows(pauses=scopes),), message, notes=(advice,))
+    return AcceptedCommand((remove_rows(pauses=scopes),), message)
 
 
 def _covering_pause(
@@ -245,11 +239,12 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
     held_changes = _resolve_held_changes(command, context)
     config_lbs = [h.lb for h in held_changes if h.kind == "configuration"]
     other_changes = [h for h in held_changes if h.kind != "configuration"]
-    changes: list[StateChange] = []
+    changes: list[RowChange[State]] = []
     if other_changes:
-        changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in other_changes)))
+        approvals = {h.id: Approval(h.id, command.by, now.wall) for h in other_changes}
+        changes.append(update_rows(approvals=approvals, rejections=dict.fromkeys(approvals)))
     if config_lbs:
-        changes.append(ActivateConfig(context.get_digests_after_approval(config_lbs)))
+        changes.append(replace_fields(active_config=context.get_digests_after_approval(config_lbs)))
     config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     descriptions = [f"the configuration of {key}" for key in config_keys]
     descriptions += _describe_held_changes(other_changes, context, is_approved=True)
@@ -310,7 +305,8 @@ def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False)
 
 def _reject_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
-    rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
+    rejections = {h.id: Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes}
+    change = update_rows(rejections=rejections, approvals=dict.fromkeys(rejections))
     description = join_limited(_describe_held_changes(held_changes, context))
     message = f"rejected {description}"
     note = "DNS is unchanged"
@@ -318,7 +314,7 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
         labels = server_labels(sorted(kept), context.settings.server_by_address)
         note += f", so clients will keep getting {join_limited(labels)}"
     ids = tuple(h.id for h in held_changes)
-    return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids, notes=(note,))
+    return AcceptedCommand((change,), message, held_ids=ids, notes=(note,))
 
 
 def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -327,7 +323,7 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     name = plain_name(parse_qualified_name(subject.replace('"', "")))
     if (reservation := context.reservations.get(name)) is None:
         return _release_name(command, context, now)
-    change = RecordFacts(removed={"reservations": (name,)})
+    change = remove_rows(reservations=[name])
     text = f"no longer reserved for the namespace {reservation.namespace}"
     claims = [lb for lb in claimed_names(context.settings) if plain_name(lb.name) == name]
     if claims and not command.delete:
@@ -367,7 +363,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )
         return AcceptedCommand((), f"{name} is already released; {_describe_no_records(command)}")
-    changes: tuple[StateChange, ...] = ()
+    changes: tuple[RowChange[State], ...] = ()
     if name in context.missing_names:  # The operator confirms that the removal is intended.
         changes = (_deactivation(name, context),)
     if name not in owned_names:
@@ -380,7 +376,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     message = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     if name in context.operator.deletions:
-        changes += (RemoveSettledEntries(names=(name,)),)
+        changes += (remove_rows(deletions=[name]),)
     return AcceptedCommand(changes, message, names_to_forget=(name,))
 
 
@@ -405,9 +401,8 @@ def _release_unconfirmed_name(
     if origins := dict.fromkeys(origin for other in lbs for origin in gaps.confirmed(other)):
         declarers = join_limited([describe_origin(*origin) for origin in origins], 3)
         raise CommandRefused(f"{name} is still declared by {declarers}; remove it there first")
-    changes: tuple[StateChange, ...] = (
-        RecordDiscovered({DECLARED + dns_name: None}),
-        RecordFacts(removed={"new_names": (dns_name,)}),
+    changes: tuple[RowChange[State], ...] = (
+        remove_rows(declarations=[dns_name], new_names=[dns_name]),
     )
     caveat = "it returns if a source that cannot be read now still declares it"
     if not any(key.name == name for key in context.own_rrsets):
@@ -420,22 +415,22 @@ def _release_unconfirmed_name(
     return AcceptedCommand(changes, message, names_to_forget=(name,))
 
 
-def _deactivation(key: str, context: CommandContext) -> StateChange:
+def _deactivation(key: str, context: CommandContext) -> RowChange[State]:
     """Return the change that removes a name or table from the active ones."""
     if context.settings.has_replicas:
-        return RecordFacts(removed={"active_names": (key,)})
-    return ActivateConfig(context.get_digests_after_approval([key]))
+        return remove_rows(active_names=[key])
+    return replace_fields(active_config=context.get_digests_after_approval([key]))
 
 
 def _deletion_request(
     name: str, command: Command, context: CommandContext, now: Now
-) -> RequestDeletion:
+) -> RowChange[State]:
     if lacks_provider(name, context.settings):
         raise CommandRefused(
             f"the provider of {name} is no longer configured, so dnslb cannot delete its records; "
             "delete them there, and release the name without --delete"
         )
-    return RequestDeletion(name, Approval(name, command.by, now.wall))
+    return update_rows(deletions={name: Approval(name, command.by, now.wall)})
 
 
 def _release_table(table: str, command: Command, context: CommandContext) -> AcceptedCommand:

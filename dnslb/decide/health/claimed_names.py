@@ -12,16 +12,14 @@ from itertools import accumulate
 from dnslb.decide.health.lingering_names import count_endpoints
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.discovered_names import (
-    CLAIMED,
     Declaration,
-    decode_declarations,
+    DeclaredNames,
     expand_name,
     source_id,
     table_of,
 )
 from dnslb.model.balancers.limits import ENDPOINTS_MAX, ETCD_ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.cname import CNAME
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
@@ -29,10 +27,12 @@ from dnslb.model.votes.health import DOWN
 
 
 def with_claimed_names(
-    settings: Settings, targets: DiscoveredTargets, get_published: Callable[[str], Collection[str]]
+    settings: Settings,
+    claims_by_name: DeclaredNames,
+    get_published: Callable[[str], Collection[str]],
 ) -> Settings:
     """Add the claimed names to `Settings.lingering`, within the limit on endpoints."""
-    lbs = list(_claimed_loadbalancers(settings, targets, get_published))
+    lbs = list(_claimed_loadbalancers(settings, claims_by_name, get_published))
     if not lbs:
         return settings
     room = ETCD_ENDPOINTS_MAX if settings.keeps_monitor_list else ENDPOINTS_MAX
@@ -43,21 +43,22 @@ def with_claimed_names(
 
 
 def _claimed_loadbalancers(
-    settings: Settings, targets: DiscoveredTargets, get_published: Callable[[str], Collection[str]]
+    settings: Settings,
+    claims_by_name: DeclaredNames,
+    get_published: Callable[[str], Collection[str]],
 ) -> Iterator[LoadBalancer]:
     """Yield each claimed name with the claimant's checks, applied to the addresses in DNS.
 
     These have no ``table``, because they are not declared.
     """
-    for key in sorted(key for key in targets if key.startswith(CLAIMED)):
-        name = key.removeprefix(CLAIMED)
+    for name in sorted(claims_by_name):
         table = table_of(name, settings.name_tables)
         if table is None:
             continue
         for template in table.templates:
             lb_name = name + template.name.removeprefix(plain_name(template.name))
             ids = {source_id(source.place) for source in template.sources}
-            claims = [claim for claim in decode_declarations(targets[key]) if claim.source in ids]
+            claims = [claim for claim in claims_by_name[name] if claim.source in ids]
             if not claims or lb_name in settings.by_name:
                 continue
             declarations = [_claim_for(value, claims) for value in sorted(get_published(lb_name))]

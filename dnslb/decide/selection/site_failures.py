@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Mapping
 
 from dnslb.model.balancers.loadbalancer import share_of
+from dnslb.model.state.decision_rows import LbAddress
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import LbAddress
 
 
 class SiteOutageDetector:

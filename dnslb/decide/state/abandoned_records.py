@@ -12,8 +12,8 @@ from dataclasses import replace
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY, HolderMap
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import lookup_by_zone, plain_name, provider_of, qualify_name
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
-from dnslb.model.state.stored_state import OwnedRRset
 
 PREVIOUS_PROVIDER = "previous"
 """The suffix for records at a server or account that new provider settings have replaced."""

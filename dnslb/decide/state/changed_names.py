@@ -6,41 +6,43 @@ CPU limit would have too little left for its own first checks.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from msgspec import structs
 
 from dnslb.model.changed_keys import changed_keys
+from dnslb.model.state.decision_rows import GuardState
 from dnslb.model.state.stored_failures import split_failure_key
-from dnslb.model.state.stored_state import GuardState, StoredState
+from dnslb.model.state.stored_state import State
 
 
-def affected_names(old: StoredState, new: StoredState) -> set[str] | None:
+def affected_names(old: State, new: State) -> set[str] | None:
     """Return the names whose evaluation may differ with the new state; None for all names."""
     if _shared_inputs(old) != _shared_inputs(new):
         return None
-    names = {key.name for key in changed_keys(old.checkpoint.owned, new.checkpoint.owned)}
-    names.update(changed_keys(old.checkpoint.checks, new.checkpoint.checks))
-    names.update(changed_keys(old.facts.recoveries, new.facts.recoveries))
-    for key in changed_keys(old.facts.failures, new.facts.failures):
+    names = {key.name for key in changed_keys(old.owned, new.owned)}
+    names.update(changed_keys(old.auto_checks, new.auto_checks))
+    names.update(changed_keys(old.recoveries, new.recoveries))
+    for key in changed_keys(old.failures, new.failures):
         name, _ = split_failure_key(key)
         names.add(name)
-    return names | _guarded_names(old.checkpoint.guard) | _guarded_names(new.checkpoint.guard)
+    return names | _guarded_names(old.guard) | _guarded_names(new.guard)
 
 
-def _shared_inputs(state: StoredState) -> StoredState:
+def _shared_inputs(state: State) -> State:
     """Return the part of the state that may affect any name, which includes every new field."""
-    checkpoint = replace(state.checkpoint, owned={}, checks={}, guard=GuardState())
-    facts = structs.replace(
-        state.facts,
+    return structs.replace(
+        state,
+        owned={},
+        auto_checks={},
+        guard=GuardState(),
         failures={},
         recoveries={},
-        # No evaluation reads these. The watchdog notices by itself when they change.
+        # No evaluation reads these. The watchdog notices by itself when its timers change.
         unknown_names={},
         disputes={},
         lagging_rrsets={},
+        released_addresses={},
+        incidents=(),
     )
-    return replace(state, checkpoint=checkpoint, facts=facts, incidents=())
 
 
 def _guarded_names(guard: GuardState) -> set[str]:
@@ -49,4 +51,4 @@ def _guarded_names(guard: GuardState) -> set[str]:
     Equal entries are no reason to skip a name: they hold ages, so each load yields new times. The
     rest of the guard's state limits only the leader's plans.
     """
-    return {name for name, _ in (*guard.lost, *guard.kept_out, *guard.flaps)}
+    return {name for name, _ in (*guard.withdrawal_ages, *guard.kept_out, *guard.flaps)}

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TypeVar
+
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import CommitOwner, StoreClient
-from dnslb.model.balancers.discovered_names import CLAIMED, DECLARED, UNDECLARED, table_of
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.discovered_names import (
+    Declarations,
+    Discovered,
+    table_of,
+)
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import RecordDiscovered, StateChange
+from dnslb.model.state.stored_state import StateChange, update_rows
 
 _COMMIT_RETRY_S = 5.0
+_Row = TypeVar("_Row")
 
 
 class DiscoveryTracker:
@@ -22,26 +30,26 @@ class DiscoveryTracker:
     """
 
     def __init__(self) -> None:
-        # The stored endpoints, by discovery source.
-        self.targets: DiscoveredTargets = {}
+        # The stored results.
+        self.in_effect = Discovered()
         # The names that the latest commit declares or undeclares, with their declarations.
-        self.proposed_names: dict[str, tuple[Target, ...]] = {}
-        self._unstored_targets: dict[str, tuple[Target, ...]] = {}
+        self.proposed_names: dict[str, Declarations] = {}
+        self._unstored = Discovered()
         self._last_compared_settings: Settings | None = None
         self._retry_not_before_mono = float("-inf")
 
-    def queue_targets(self, targets: DiscoveredTargets) -> None:
+    def queue(self, results: Discovered) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
-        self._unstored_targets.update(targets)
+        self._unstored |= results
 
-    def adopt(self, targets: DiscoveredTargets) -> bool:
-        """Put the stored endpoints into effect, and return whether they changed."""
-        previous_by_source, self.targets = self.targets, targets
-        return targets != previous_by_source
+    def adopt(self, discovered: Discovered) -> bool:
+        """Put the stored results into effect, and return whether they changed."""
+        previous, self.in_effect = self.in_effect, discovered
+        return discovered != previous
 
     def on_lease_lost(self) -> None:
         """Drop unstored results; the next leader runs its own discovery."""
-        self._unstored_targets.clear()
+        self._unstored = Discovered()
 
     def on_lease_acquired(self) -> None:
         """End the back-off, because the last commit may have failed for lack of the lease."""
@@ -55,47 +63,79 @@ class DiscoveryTracker:
         that a leader with an older file does not take it from its namespace.
         """
         is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
-        has_obsolete_rows = store.undeclared.obsolete_keys or store.new_names.has_obsolete_marks
+        has_obsolete_rows = store.undeclared.obsolete_names or store.new_names.has_obsolete_marks
         tables = settings.name_tables
         expired = store.reservations.expired_names(tables, store.undeclared.readable_sources, now)
-        if not (is_cleanup_due or self._unstored_targets or has_obsolete_rows or expired):
+        if not (is_cleanup_due or self._unstored or has_obsolete_rows or expired):
             return []
         if store.is_committing(CommitOwner.DISCOVERY) or now.mono < self._retry_not_before_mono:
             return []
-        changes = self._changed_targets(settings)
+        updates = self._changed_rows(settings)
         if is_cleanup_due:
             self._last_compared_settings = settings
-            changes |= dict.fromkeys(self._orphaned_sources(settings, store))
-        self._unstored_targets.clear()
-        changes |= store.undeclared.tombstone_changes_for(changes, settings, now)
-        state_changes: list[StateChange] = [RecordDiscovered(changes)] if changes else []
-        if marks_change := store.new_names.change_for(changes, now):
-            state_changes.append(marks_change)
-        if change := store.reservations.change_for(changes, self.targets, expired, tables, now):
-            state_changes.append(change)
-        if not state_changes:
+            updates |= self._orphaned_rows(settings, store)
+        self._unstored = Discovered()
+        changes = self._changes_for(updates, expired, settings, store, now)
+        if not changes:
             return []
-        commit = store.propose(CommitOwner.DISCOVERY, *state_changes)
         self.proposed_names = {
-            key.removeprefix(DECLARED): targets or ()
-            for key, targets in changes.items()
-            if key.startswith(DECLARED) and bool(targets) != bool(self.targets.get(key))
+            name: entries
+            for name, entries in updates.declarations.items()
+            if bool(entries) != bool(self.in_effect.declarations.get(name))
         }
-        return [commit]
+        return [store.propose(CommitOwner.DISCOVERY, *changes)]
 
-    def _changed_targets(self, settings: Settings) -> dict[str, tuple[Target, ...] | None]:
-        """Return the queued results that differ from the stored ones; None for an empty one."""
-        return {
-            source: targets or None
-            for source, targets in self._unstored_targets.items()
-            if _is_configured(source, settings) and self.targets.get(source, ()) != targets
-        }
+    def _changes_for(
+        self,
+        updates: Discovered,
+        expired_names: list[str],
+        settings: Settings,
+        store: StoreClient,
+        now: Now,
+    ) -> list[StateChange]:
+        """Return the changes that store ``updates``, with all that follows from them."""
+        declarations = updates.declarations
+        tombstones = store.undeclared.tombstone_changes_for(declarations, settings, now)
+        changes: list[StateChange] = []
+        if updates or tombstones:
+            changes.append(
+                update_rows(
+                    discovered_endpoints=_empty_as_removal(updates.endpoints),
+                    declarations=_empty_as_removal(declarations),
+                    claims=_empty_as_removal(updates.claims),
+                    tombstones=tombstones,
+                )
+            )
+        if marks_change := store.new_names.change_for(declarations, now):
+            changes.append(marks_change)
+        reservations_change = store.reservations.change_for(
+            declarations, self.in_effect.declarations, expired_names, settings.name_tables, now
+        )
+        if reservations_change:
+            changes.append(reservations_change)
+        return changes
 
-    def _orphaned_sources(self, settings: Settings, store: StoreClient) -> list[str]:
-        """Return the stored sources that are not configured, except names that have records."""
-        owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
-        unowned_sources = self.targets.keys() - owned_sources
-        return sorted(source for source in unowned_sources if not _is_configured(source, settings))
+    def _changed_rows(self, settings: Settings) -> Discovered:
+        """Return the queued results that are configured, and differ from the stored ones."""
+        queued = self._unstored
+        stored = self.in_effect
+        has_table = partial(_has_table, settings)
+        return Discovered(
+            _changed(queued.endpoints, stored.endpoints, settings.endpoint_sources.__contains__),
+            _changed(queued.declarations, stored.declarations, has_table),
+            _changed(queued.claims, stored.claims, has_table),
+        )
+
+    def _orphaned_rows(self, settings: Settings, store: StoreClient) -> Discovered:
+        """Return an empty row for all that is not configured, except names that have records."""
+        stored = self.in_effect
+        owned_names = {plain_name(key.name) for key in store.decisions.owned}
+        unowned_names = sorted(stored.declarations.keys() - owned_names)
+        return Discovered(
+            dict.fromkeys(sorted(stored.endpoints.keys() - settings.endpoint_sources), ()),
+            {name: () for name in unowned_names if not _has_table(settings, name)},
+            {name: () for name in sorted(stored.claims) if not _has_table(settings, name)},
+        )
 
     def on_commit_failed(self, now: Now) -> None:
         """Back off. The commit is not repeated; the next discovery result is stored instead."""
@@ -103,7 +143,15 @@ class DiscoveryTracker:
         self._retry_not_before_mono = now.mono + _COMMIT_RETRY_S
 
 
-def _is_configured(source: str, settings: Settings) -> bool:
-    if source.startswith((DECLARED, CLAIMED)):
-        return table_of(source.partition("://")[2], settings.name_tables) is not None
-    return source.startswith(UNDECLARED) or source in settings.endpoint_sources
+def _has_table(settings: Settings, name: str) -> bool:
+    return table_of(name, settings.name_tables) is not None
+
+
+def _changed(
+    queued: Mapping[str, _Row], stored: Mapping[str, _Row], is_configured: Callable[[str], bool]
+) -> dict[str, _Row]:
+    return {k: row for k, row in queued.items() if is_configured(k) and stored.get(k, ()) != row}
+
+
+def _empty_as_removal(rows: Mapping[str, _Row]) -> dict[str, _Row | None]:
+    return {key: row or None for key, row in rows.items()}

@@ -1,7 +1,7 @@
 """Tracks the declared names that have never been in service (`safety.md`, "The guarantee").
 
 The commit that first declares a name also marks it as new, and the mark is removed on the first
-evidence of service. A name without a mark counts as being in service, so a lost table can only
+evidence of service. A name without a mark counts as being in service, so a missing mark can only
 cause a page, and never suppress one. An undeclared name keeps its mark while it has our records,
 because they would otherwise count as evidence when it is declared again.
 """
@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
-from dnslb.model.balancers.discovered_names import DECLARED, stored_names, table_of
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.discovered_names import DeclaredNames, table_of
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Facts, NewName, RecordFacts
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State, update_rows
+from dnslb.model.state.table_rows import NewName
+from dnslb.model.state.tables import RowChange
 
 STARTUP_GRACE_S = 30.0
 """How long a new name may fail its checks without an alert, while its application starts."""
@@ -35,9 +35,9 @@ class _Ownership(Protocol):
 
 
 class NewNames:
-    """The marks of `Facts.new_names`, less those for which this process has seen service."""
+    """The marks of `State.new_names`, less those for which this process has seen service."""
 
-    def __init__(self, decisions: _Ownership, get_state: Callable[[], StoredState]) -> None:
+    def __init__(self, decisions: _Ownership, get_state: Callable[[], State]) -> None:
         self._decisions = decisions
         self._get_state = get_state
         self._dry_run_marks: dict[str, NewName] = {}
@@ -47,7 +47,7 @@ class NewNames:
     def _mark_of(self, name: str) -> NewName | None:
         if name in self._in_service:
             return None
-        return self._get_state().facts.new_names.get(name) or self._dry_run_marks.get(name)
+        return self._get_state().new_names.get(name) or self._dry_run_marks.get(name)
 
     def is_new(self, lb_name: str) -> bool:
         """Return whether a load balancer's name is not known to have been in service."""
@@ -68,7 +68,7 @@ class NewNames:
 
     @property
     def _marks(self) -> Mapping[str, NewName]:
-        return self._get_state().facts.new_names
+        return self._get_state().new_names
 
     def forget_removed_marks(self) -> None:
         """Forget the evidence about names whose marks are gone. Call this after each new state."""
@@ -78,42 +78,27 @@ class NewNames:
     def has_obsolete_marks(self) -> bool:
         return bool(self._in_service)
 
-    def change_for(
-        self, updates: Mapping[str, tuple[Target, ...] | None], now: Now
-    ) -> RecordFacts | None:
+    def change_for(self, updates: DeclaredNames, now: Now) -> RowChange[State] | None:
         """Return the change to the marks that belongs in the commit of discovery results."""
-        old_targets = self._get_state().checkpoint.found
-        marks = self._marks_for(updates, old_targets, now)
-        unused_names = {
-            name
-            for name in self._marks
-            if not updates.get(DECLARED + name, old_targets.get(DECLARED + name))
-        }
+        stored = self._get_state().declarations
+        marks = self._marks_for(updates, stored, now)
+        unused_names = {name for name in self._marks if not updates.get(name, stored.get(name))}
         if unused_names:
             unused_names -= self._written_names()
         obsolete_names = self._in_service | unused_names
         if not (marks or obsolete_names):
             return None
-        removed = {"new_names": tuple(sorted(obsolete_names))} if obsolete_names else {}
-        return RecordFacts(Facts(new_names=marks), removed)
+        return update_rows(new_names={**marks, **dict.fromkeys(sorted(obsolete_names))})
 
-    def mark_for_dry_run(
-        self, updates: DiscoveredTargets, old_targets: DiscoveredTargets, now: Now
-    ) -> None:
+    def mark_for_dry_run(self, updates: DeclaredNames, stored: DeclaredNames, now: Now) -> None:
         """Mark the new names in memory, because a dry run stores nothing."""
-        self._dry_run_marks |= self._marks_for(updates, old_targets, now)
+        self._dry_run_marks |= self._marks_for(updates, stored, now)
 
     def _marks_for(
-        self,
-        updates: Mapping[str, tuple[Target, ...] | None],
-        old_targets: DiscoveredTargets,
-        now: Now,
+        self, updates: DeclaredNames, stored: DeclaredNames, now: Now
     ) -> dict[str, NewName]:
         """Return a mark for each name that ``updates`` adds, unless dnslb has had records there."""
-        additions = {
-            key: rows for key, rows in updates.items() if rows and not old_targets.get(key)
-        }
-        names = [name for name, _ in stored_names(additions)]
+        names = [name for name, entries in updates.items() if entries and not stored.get(name)]
         if not names:
             return {}
         written_names = self._written_names()

@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.model.current_time import Now
-from dnslb.model.state.facts import TIMER_TABLE_NAMES, Facts, RecordFacts
 from dnslb.model.state.stored_failures import StoredTimer
+from dnslb.model.state.stored_state import TIMER_TABLE_NAMES, State, update_rows
 
 
 class SteppedTimers:
@@ -18,9 +18,10 @@ class SteppedTimers:
     """
 
     def __init__(self) -> None:
-        self.facts = Facts()
-        """The stored facts, with the corrections."""
-        self._stored_facts = self.facts
+        self.corrected = State()
+        """The tables of timers, with the corrections."""
+        self.stored = self.corrected
+        """The same, exactly as they are stored."""
         # By table and key, each row as it is stored, and as it is corrected.
         self._corrections: dict[tuple[str, str], tuple[StoredTimer, StoredTimer]] = {}
         self._started: Now | None = None
@@ -29,9 +30,12 @@ class SteppedTimers:
         """Record the start of this process; later calls have no effect."""
         self._started = self._started or now
 
-    def use_stored(self, facts: Facts) -> None:
-        if facts is not self._stored_facts:
-            self._stored_facts = facts
+    def use_stored(self, state: State) -> None:
+        """Use a new stored state. `corrected` keeps its identity unless a timer has changed."""
+        tables: dict[str, Any] = {name: state.table(name) for name in TIMER_TABLE_NAMES}
+        timers = State(**tables)
+        if timers != self.stored:
+            self.stored = timers
             self._discount_downtime()
             self._apply_corrections()
 
@@ -41,10 +45,10 @@ class SteppedTimers:
             self._started = self._started._replace(wall=self._started.wall + step_s)
         unstepped = now._replace(wall=now.wall - step_s)
         for name in TIMER_TABLE_NAMES:
-            for key, row in self.facts.table(name).items():
+            for key, row in self.corrected.table(name).items():
                 if not row.is_expired(unstepped):
                     moved_row = replace(row, stored_wall=now.wall - row.elapsed_s(unstepped))
-                    self._corrections[name, key] = (self._stored_facts.table(name)[key], moved_row)
+                    self._corrections[name, key] = (self.stored.table(name)[key], moved_row)
         self._apply_corrections()
 
     def _discount_downtime(self) -> None:
@@ -52,7 +56,7 @@ class SteppedTimers:
         if (started := self._started) is None:
             return
         for name in TIMER_TABLE_NAMES:
-            for key, row in self._stored_facts.table(name).items():
+            for key, row in self.stored.table(name).items():
                 correction = self._corrections.get((name, key))
                 if row.is_expired(started) or (correction and correction[0] == row):
                     continue
@@ -63,10 +67,10 @@ class SteppedTimers:
     def _apply_corrections(self) -> None:
         tables: dict[str, dict[str, Any]] = {}
         for (name, key), (stored_row, moved_row) in list(self._corrections.items()):
-            if self._stored_facts.table(name).get(key) == stored_row:
+            if self.stored.table(name).get(key) == stored_row:
                 tables.setdefault(name, {})[key] = moved_row
             else:
                 del self._corrections[name, key]
-        self.facts = self._stored_facts
+        self.corrected = self.stored
         if tables:
-            self.facts = RecordFacts(Facts(**tables)).apply(self._stored_facts)
+            self.corrected = update_rows(**tables).apply(self.stored)

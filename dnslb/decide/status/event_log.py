@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from itertools import islice
 
 from dnslb.api.legacy_text import change_event
@@ -13,14 +13,13 @@ from dnslb.decide.status.detection_text import describe_check
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoCheck
-from dnslb.model.balancers.discovered_names import decode_declarations
-from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import Checkpoint
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.health import LONG_STALL_S
 
@@ -111,25 +110,25 @@ class EventLog:
         for name, check, path in islice(checks, _DETECTIONS_LOGGED_MAX):
             self.log("learned", describe_check(name, check, path), now, lb=name)
 
-    def on_names_changed(self, targets_by_name: Mapping[str, Sequence[Target]], now: Now) -> None:
-        """Log the names that are newly declared, and those without targets as undeclared."""
-        for name, targets in islice(targets_by_name.items(), _NAMES_LOGGED_MAX):
-            if not targets:
+    def on_names_changed(self, declarations: DeclaredNames, now: Now) -> None:
+        """Log the names that are newly declared, and those without declarations as undeclared."""
+        for name, entries in islice(declarations.items(), _NAMES_LOGGED_MAX):
+            if not entries:
                 self.log("undeclared", f"{name} is no longer declared", now, lb=name)
                 continue
-            labels = (entry.label or "a targets file" for entry in decode_declarations(targets))
+            labels = (entry.label or "a targets file" for entry in entries)
             text = f"{name} is declared by {join_limited([*dict.fromkeys(labels)], 3)}"
             self.log("declared", text, now, lb=name)
-        omitted = [*islice(targets_by_name, _NAMES_LOGGED_MAX, None)]
-        if names := [name for name in omitted if targets_by_name[name]]:
+        omitted = [*islice(declarations, _NAMES_LOGGED_MAX, None)]
+        if names := [name for name in omitted if declarations[name]]:
             self.log("declared", f"{plural(len(names), 'more name')} declared", now, names=names)
-        if names := [name for name in omitted if not targets_by_name[name]]:
+        if names := [name for name in omitted if not declarations[name]]:
             text = f"{plural(len(names), 'more name')} no longer declared"
             self.log("undeclared", text, now, names=names)
 
-    def on_peer_checkpoint(self, old_checkpoint: Checkpoint, after: Checkpoint, now: Now) -> None:
+    def on_peer_state(self, old_state: State, new_state: State, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""
-        changes = list(changes_between(old_checkpoint, after, now.wall, "applied by the leader"))
+        changes = list(changes_between(old_state, new_state, now.wall, "applied by the leader"))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
         if omitted := changes[_CHANGES_LOGGED_MAX:]:

@@ -1,4 +1,4 @@
-"""Derives the DNS changes that another instance made by comparing stored checkpoints.
+"""Derives the DNS changes that another instance made by comparing stored states.
 
 The leader stores each write as an intent before sending it, and as a fact once the provider has
 accepted it. Only the latter is a change: the provider may refuse the write.
@@ -12,11 +12,12 @@ from dataclasses import replace
 from dnslb.api import legacy_text
 from dnslb.decide.status.change_history import build_change_view, change_id
 from dnslb.model.dns.records import Change, RRset, RRsetKey
-from dnslb.model.state.stored_state import Checkpoint, OwnedRRset
+from dnslb.model.state.decision_rows import OwnedRRset
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import ChangeView
 
 
-def changed_rrsets(old_state: Checkpoint, state: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
+def changed_rrsets(old_state: State, state: State) -> dict[RRsetKey, OwnedRRset | None]:
     """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
     old = old_state.owned
     new_rrsets = state.owned
@@ -28,14 +29,14 @@ def changed_rrsets(old_state: Checkpoint, state: Checkpoint) -> dict[RRsetKey, O
 
 
 def changes_between(
-    old_checkpoint: Checkpoint, new_checkpoint: Checkpoint, wall: float, reason: str
+    old_state: State, new_state: State, wall: float, reason: str
 ) -> Iterator[ChangeView]:
-    """Yield the DNS changes between two checkpoints, as applied changes.
+    """Yield the DNS changes between two states, as applied changes.
 
     ``wall`` is when this instance learned of them, and ``reason`` is the reason to show.
     """
-    old_rrs = old_checkpoint.owned
-    new_rrsets = new_checkpoint.owned
+    old_rrs = old_state.owned
+    new_rrsets = new_state.owned
     for key, rrset in new_rrsets.items():
         # A key that is new was adopted, or its first write is not confirmed yet.
         if (old_rrset := old_rrs.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:

@@ -84,7 +84,7 @@ class DnsView:
 
     def pending_withdrawal(self, name: str, address: str) -> StoredFailure | None:
         """Return the stored failure of an address that a leader has yet to withdraw."""
-        row = self._store.facts.failures.get(failure_key(name, address))
+        row = self._store.timers.failures.get(failure_key(name, address))
         return None if row is None or row.is_withdrawn or row.is_expired(self._now) else row
 
     def possibly_removed(self, name: str) -> Collection[str]:
@@ -113,7 +113,7 @@ class DnsView:
 
     def is_plainly_ours(self, name: str, address: str) -> bool:
         """Return whether dnslb has written an address, and no edit or rejection can keep it."""
-        rejected_names = {rejection.lb for rejection in self._store.operator.dropped.values()}
+        rejected_names = {rejection.lb for rejection in self._store.operator.rejections.values()}
         may_be_kept = self._keeps_edits or not rejected_names.isdisjoint((name, ""))
         return not may_be_kept and address in self._store.possible_addresses(name)
 

@@ -27,7 +27,6 @@ from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_failures import (
     FAILURE_EXPIRY_S,
     STORE_INTERVAL_S,
@@ -37,6 +36,7 @@ from dnslb.model.state.stored_failures import (
     failure_key,
     split_failure_key,
 )
+from dnslb.model.state.stored_state import State
 
 ROWS_MAX = 250
 """Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
@@ -64,11 +64,11 @@ class TimerRows:
         self._report = report
         self._now = now
         self.wakeup = Wakeup(now.mono)
-        """After `to_facts`, when its result changes even if no input does."""
+        """After `to_tables`, when its result changes even if no input does."""
 
-    def to_facts(self) -> Facts:
+    def to_tables(self) -> State:
         """Return the tables as they should be stored."""
-        stored = self._store.facts
+        stored = self._store.timers
         configured_names = self._balancers.by_name
         unknown_rows = self._timer_rows(
             stored.unknown_names,
@@ -89,7 +89,7 @@ class TimerRows:
             STORE_INTERVAL_S,
         )
         lags = dict(self._lag_rows(dict(islice(lagging_rows, ROWS_MAX))))
-        return Facts(
+        return State(
             failures=dict(islice(self._failure_rows(lags), ROWS_MAX)),
             unknown_names=dict(islice(unknown_rows, ROWS_MAX)),
             disputes=dict(islice(dispute_rows, ROWS_MAX)),
@@ -101,7 +101,7 @@ class TimerRows:
         """Yield the rows of the grace periods that keep a failed address in DNS."""
         now = self._now
         outages = self._store.decisions.guard.outages
-        stored_rows = self._store.facts.recoveries.items()
+        stored_rows = self._store.timers.recoveries.items()
         old_rows = {n: row for n, row in stored_rows if outages.is_current_recovery(n, row, now)}
         starts = ((name, outages.recovery_mono(name)) for name in self._report.published_failures)
         since_by_name = {name: mono for name, mono in starts if mono < math.inf}
@@ -158,7 +158,7 @@ class TimerRows:
         deadlines = self._report.deadlines
         published = self._report.published_failures
         kept_rows = []
-        for key, row in self._store.facts.failures.items():
+        for key, row in self._store.timers.failures.items():
             if (current_row := self._renew(key, row)) is None:
                 continue
             name, address = split_failure_key(key)
@@ -182,7 +182,7 @@ class TimerRows:
 
     def _new_rows(self, pairs: Iterable[tuple[str, str]]) -> Iterator[tuple[str, StoredFailure]]:
         """Yield the rows that are due and not stored yet, for these names and addresses."""
-        old_rows = self._store.facts.failures
+        old_rows = self._store.timers.failures
         for name, address in pairs:
             key = failure_key(name, address)
             clock = self._balancers.failures.of(name).get(address)

@@ -21,8 +21,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH
 from dnslb.model.names import is_within
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import OwnedRRset
 
 
 class RelocatedOwnershipResolver:

@@ -18,7 +18,7 @@ class WithdrawalTimes:
     """Tracks since when the provider has had the records of each RRset that lost an address.
 
     Every member keeps these times, whichever of them wrote. A process that started later gets
-    those that still matter from `Facts.lagging_rrsets`.
+    those that still matter from `State.lagging_rrsets`.
     """
 
     def __init__(self, store: StoreClient) -> None:
@@ -27,7 +27,7 @@ class WithdrawalTimes:
         self._load_count = 0
 
     def __contains__(self, key: RRsetKey) -> bool:
-        lagging_rrsets = self._store.facts.lagging_rrsets
+        lagging_rrsets = self._store.timers.lagging_rrsets
         return key in self._writes or bool(lagging_rrsets and str(key) in lagging_rrsets)
 
     def __iter__(self) -> Iterator[RRsetKey]:
@@ -71,7 +71,7 @@ class WithdrawalTimes:
         values, written_mono = self._writes.get(key, ((), now.mono))
         if values != (rrset.values if rrset else ()):
             written_mono = now.mono
-        row = self._store.facts.lagging_rrsets.get(str(key))
+        row = self._store.timers.lagging_rrsets.get(str(key))
         written_mono = min(written_mono, stored_start(row, now))
         written_wall = now.wall - (now.mono - written_mono)
         response = self.stored_response(key)
@@ -79,5 +79,5 @@ class WithdrawalTimes:
 
     def stored_response(self, key: RRsetKey) -> LastResponse:
         """Return what a leader has stored about the last response of the lagging name servers."""
-        row = self._store.facts.lagging_rrsets.get(str(key))
+        row = self._store.timers.lagging_rrsets.get(str(key))
         return _NO_RESPONSE if row is None else LastResponse(row.servers, row.withdrawn_values)

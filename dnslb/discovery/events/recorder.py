@@ -16,7 +16,7 @@ from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.events.tracker import ReportTracker
 from dnslb.discovery.events.writer import EventWriter, SendRequest
 from dnslb.discovery.refusal import Refusal
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
@@ -60,7 +60,7 @@ class EventRecorder:
     """Records the Events of one Kubernetes source.
 
     ``read`` returns None while the source cannot be read. A dry run records nothing.
-    ``stored_targets`` has the declarations from before the first reading.
+    ``declarations`` has the declarations from before the first reading.
     """
 
     def __init__(
@@ -71,14 +71,14 @@ class EventRecorder:
         send: SendRequest,
         notice: EventNotice,
         clock: Clock,
-        stored_targets: DiscoveredTargets,
+        declarations: DeclaredNames,
     ) -> None:
         self._source = source
         self._read = read
         self._get_status = get_status
         self._notice = notice
         self._clock = clock
-        self._tracker = ReportTracker(source, stored_targets)
+        self._tracker = ReportTracker(source, declarations)
         self._writer = EventWriter(
             self._tracker.outbox, self._tracker.uids, send, clock, lambda: self._is_up_to_date
         )

@@ -16,12 +16,10 @@ from dnslb.discovery.events.refusal_text import ignored_report, refusal_report
 from dnslb.discovery.events.report import Report
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.discovered_names import (
+    DeclaredNames,
     NameTable,
-    decode_declarations,
     source_id,
-    stored_names,
 )
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.caches import CacheKey
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import LoadBalancerView, Status, changed_views
@@ -33,7 +31,7 @@ HostKey = tuple[str, str]
 class ReportTracker:
     """Follows the hosts of one Kubernetes source, and recomputes only those that have changed."""
 
-    def __init__(self, source: str, stored_targets: DiscoveredTargets) -> None:
+    def __init__(self, source: str, declarations: DeclaredNames) -> None:
         self.outbox = Outbox()
         # The UID of each object, by label. It outlasts the object until its last Event is written.
         self.uids: dict[str, str] = {}
@@ -55,7 +53,7 @@ class ReportTracker:
         self._obstacle_inputs = CacheKey()
         self._pauses: object = None
         # The hosts that have had a load balancer since their last `released_report`.
-        self._declared = set(_stored_hosts(source, stored_targets))
+        self._declared = set(_stored_hosts(source, declarations))
         # The objects that were there at the first reading, and so may have had Events already.
         self._initial_labels: set[str] = set()
         # Their hosts that an earlier leader published, until their first report. dnslb may not
@@ -217,10 +215,10 @@ class ReportTracker:
         self.outbox.set_reports(label, host, _most_important(reports), now_s, can_wait=can_wait)
 
 
-def _stored_hosts(source: str, stored_targets: DiscoveredTargets) -> Iterator[HostKey]:
+def _stored_hosts(source: str, declarations: DeclaredNames) -> Iterator[HostKey]:
     own_id = source_id(source)
-    for name, targets in stored_names(stored_targets):
-        yield from ((d.label, name) for d in decode_declarations(targets) if d.source == own_id)
+    for name, entries in declarations.items():
+        yield from ((d.label, name) for d in entries if d.source == own_id)
 
 
 def _most_important(reports: Sequence[Report]) -> Reports:

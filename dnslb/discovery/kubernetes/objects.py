@@ -191,7 +191,9 @@ def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
     for rtype, address in published_ips.items():
         host = checked_ips.get(rtype) or next(iter(checked_ips.values()), address)
         target = Target(host, address="" if host == address else address, site=site)
-        entries.append(ListedTarget("", target.as_cordoned(name) if _is_cordoned(node) else target))
+        entries.append(
+            ListedTarget("", target._replace(cordoned_node=name) if _is_cordoned(node) else target)
+        )
     checked_hosts = (entry.target.host for entry in entries)
     hosts = dict.fromkeys(host for host in checked_hosts if host not in external_ips.values())
     nodes = tuple(CheckedNode(host, name, tuple(external_ips.values())) for host in hosts)

@@ -21,11 +21,10 @@ from dnslb.discovery.names.object_index import ObjectIndex, Readings
 from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence, choose_owner
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.allowed_addresses import target_problem
-from dnslb.model.balancers.discovered_names import Declaration, NameTable, source_id
+from dnslb.model.balancers.discovered_names import Declaration, Declarations, NameTable, source_id
 from dnslb.model.balancers.source_scope import sources_for
 from dnslb.model.changed_keys import changed_keys
 
-Declarations = tuple[Declaration, ...]
 ReserveCapacity = Callable[[str, Declarations, Declarations], str]
 """Reserves the room that a name needs to change from its stored to its new declarations.
 

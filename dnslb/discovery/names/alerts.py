@@ -11,8 +11,10 @@ from dnslb.api.text import plural
 from dnslb.discovery.declaring_object import namespace_of
 from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.refusal import Refusal, RefusalKind
-from dnslb.model.balancers.discovered_names import decode_declarations, source_id, stored_names
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.discovered_names import (
+    DeclaredNames,
+    source_id,
+)
 from dnslb.model.balancers.source_scope import only_namespace_of
 from dnslb.model.sanitize_text import single_line, truncate
 
@@ -41,13 +43,13 @@ _ADVICE_BY_KIND: dict[RefusalKind, str] = {
 
 
 def unreadable_problem(
-    source_key: str, problem: SourceProblem, stored_targets: DiscoveredTargets
+    source_key: str, problem: SourceProblem, declarations: DeclaredNames
 ) -> SourceProblem:
     """Add to the reason that a source cannot be read what this means for its names."""
     wanted_source_id = source_id(source_key)
     n_names = sum(
-        any(declaration.source == wanted_source_id for declaration in decode_declarations(targets))
-        for _, targets in stored_names(stored_targets)
+        any(declaration.source == wanted_source_id for declaration in entries)
+        for entries in declarations.values()
     )
     impact = "no name is undeclared until it can be read"
     if namespace := only_namespace_of(source_key):

@@ -17,11 +17,9 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.json import encode
 
-from dnslb.discovery.names.admission import Declarations
 from dnslb.model.balancers.discovered_names import (
-    DECLARED,
-    decode_declarations,
-    encode_declarations,
+    Declarations,
+    Discovered,
     source_id,
     table_of,
 )
@@ -99,21 +97,22 @@ _RESOURCE_NAMES = ("endpoints", "bytes of the monitor list", "bytes of the Confi
 
 
 class NameCapacityTracker:
-    """The room that is left for declarations, given the stored ones in ``stored_targets``.
+    """The room that is left for declarations, given the stored ones in ``stored``.
 
     Half of a ConfigMap is for the declared and ``released`` names below the tables' domains.
     """
 
     def __init__(
-        self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
+        self, settings: Settings, stored: Discovered, released: ReleasedRRsets = None
     ) -> None:
         self._settings = settings
         self._ids = {url: source_id(url) for table in settings.name_tables for url in table.sources}
-        self._stored_targets = stored_targets
+        self._stored = stored
         self._released = released
         self._is_outdated = True
-        # What the totals include: the stored form of names and endpoints, and the released RRsets.
-        self._counted_targets: dict[str, tuple[Target, ...]] = {}
+        # What the totals include: the endpoints, the names, and the released RRsets.
+        self._counted_endpoints: DiscoveredTargets = {}
+        self._counted_names: dict[str, Declarations] = {}
         self._counted_released: Mapping[RRsetKey, ReleasedRRset] = {}
         self._configured_usages: list[_NameUsage] | None = None
         self.endpoint_count = self.list_bytes = self.state_bytes = 0
@@ -125,9 +124,9 @@ class NameCapacityTracker:
         # The indexes in `_Amounts` of the limits that have refused a declaration.
         self._reached_limits: set[int] = set()
 
-    def use_stored(self, stored_targets: DiscoveredTargets, released: ReleasedRRsets) -> None:
+    def use_stored(self, stored: Discovered, released: ReleasedRRsets) -> None:
         """Replace the stored state, and with it all that `reserve` has taken."""
-        self._stored_targets = stored_targets
+        self._stored = stored
         self._released = released
         self._is_outdated = True
 
@@ -150,7 +149,7 @@ class NameCapacityTracker:
             self._tally(new_usage, -1)
             self._tally(old_usage, 1)
             return reason
-        self._counted_targets[DECLARED + name] = encode_declarations(after)
+        self._counted_names[name] = after
         return ""
 
     def describe_largest_users(self) -> str:
@@ -197,18 +196,19 @@ class NameCapacityTracker:
     def _count_changes(self) -> None:
         """Bring the totals up to date with the stored state."""
         self._is_outdated = False
-        keys = changed_keys(self._counted_targets, self._stored_targets)
+        keys = changed_keys(self._counted_endpoints, self._stored.endpoints)
+        self._counted_endpoints = self._stored.endpoints
         if self._configured_usages is None or not self._settings.endpoint_sources.isdisjoint(keys):
             for usage in self._configured_usages or ():
                 self._tally(usage, -1)
             self._configured_usages = list(self._usages_of_configuration())
             for usage in self._configured_usages:
                 self._tally(usage, 1)
-        for key in (key for key in keys if key.startswith(DECLARED)):
-            for targets, sign in ((self._counted_targets, -1), (self._stored_targets, 1)):
-                declarations = decode_declarations(targets.get(key, ()))
-                self._tally(self._declared_usage(key.removeprefix(DECLARED), declarations), sign)
-        self._counted_targets = dict(self._stored_targets)
+        stored_names = self._stored.declarations
+        for name in changed_keys(self._counted_names, stored_names):
+            for names, sign in ((self._counted_names, -1), (stored_names, 1)):
+                self._tally(self._declared_usage(name, names.get(name, ())), sign)
+        self._counted_names = dict(stored_names)
         released = self._released or {}
         for rrset_key in changed_keys(self._counted_released, released):
             for rrsets, sign in ((self._counted_released, -1), (released, 1)):
@@ -224,7 +224,7 @@ class NameCapacityTracker:
             for endpoint in lb.endpoints:
                 usage.add_check(endpoint.address, endpoint.monitor, endpoint.address)
             for source in lb.sources:
-                usage.add_targets(source, self._stored_targets.get(source.place, ()), "")
+                usage.add_targets(source, self._stored.endpoints.get(source.place, ()), "")
             yield usage
             templates = (template for source in lb.sources for template in source.patterns)
             monitors += (endpoint.monitor for endpoint in (*lb.endpoints, *templates))

@@ -28,16 +28,16 @@ from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.discovery.names.reader import NameReader
 from dnslb.discovery.names.sources import POLL_INTERVAL_S, KubernetesNameSource, NameSource
 from dnslb.model.balancers.discovered_names import (
-    DECLARED,
     RESERVATION_S,
+    DeclaredNames,
+    Discovered,
     SourceGaps,
-    stored_namespace,
+    declaring_namespace,
     table_of,
 )
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Reservation
+from dnslb.model.state.table_rows import Reservation
 from dnslb.model.views.status import AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
@@ -64,7 +64,7 @@ class NameDiscovery:
         self,
         clock: Clock,
         alerts: Alerts,
-        report_targets: Callable[[DiscoveredTargets], None],
+        report_targets: Callable[[Discovered], None],
         get_resolver: Callable[[], Resolver],
         get_down_addresses: Callable[[str], Collection[str]],
         kubeconfigs: KubeconfigSelector,
@@ -87,7 +87,7 @@ class NameDiscovery:
         self._trackers = HostTrackers(get_resolver, clock, self._is_down)
         self._make_reader = partial(NameReader, clock, self._trackers, kubeconfigs, self._on_change)
         self._settings: Settings | None = None
-        self._targets: DiscoveredTargets = {}
+        self._stored = Discovered()
         self._reservations: Mapping[str, Reservation] = {}
         self._published_by_name: Mapping[str, frozenset[str]] = {}
         self._is_leader = Watchable(False)
@@ -104,14 +104,12 @@ class NameDiscovery:
         self.is_settled.set(not self.source_keys)
         self._on_change()
 
-    def set_stored_targets(
-        self, targets: DiscoveredTargets, reservations: Mapping[str, Reservation]
-    ) -> None:
+    def use_stored(self, discovered: Discovered, reservations: Mapping[str, Reservation]) -> None:
         """Use the declarations and the reservations of one stored state."""
-        old_state = (self._targets, self._reservations)
-        self._targets = targets
+        old_state = (self._stored, self._reservations)
+        self._stored = discovered
         self._reservations = reservations
-        if self.source_keys and self._is_leader.value and (targets, reservations) != old_state:
+        if self.source_keys and self._is_leader.value and (discovered, reservations) != old_state:
             self._on_change()
 
     def set_published(self, addresses_by_name: Mapping[str, frozenset[str]]) -> None:
@@ -119,12 +117,21 @@ class NameDiscovery:
         self._published_by_name = addresses_by_name
         self._on_change()
 
-    def _evidence(self, backlog: DiscoveredTargets) -> OwnershipEvidence:
+    def _unstored(self, changes: DeclaredNames, stored: DeclaredNames) -> DeclaredNames:
+        """Return the changes that are not stored yet, and whose names still have a table."""
+        assert self._settings is not None
+        return {
+            name: entries
+            for name, entries in changes.items()
+            if stored.get(name, ()) != entries and table_of(name, self._settings.name_tables)
+        }
+
+    def _evidence(self, backlog: Discovered) -> OwnershipEvidence:
         """Return the evidence, with the reservations that storing ``backlog`` will add."""
         reserved = {name: row.namespace for name, row in self._reservations.items()}
-        for key in (key for key in backlog if key.startswith(DECLARED)):
-            if namespace := stored_namespace(self._targets.get(key, ())):
-                reserved[key.removeprefix(DECLARED)] = namespace
+        for name in backlog.declarations:
+            if namespace := declaring_namespace(self._stored.declarations.get(name, ())):
+                reserved[name] = namespace
         reads_dns = self._report_contested_names is not None
         ends = {name: row.since_wall + RESERVATION_S for name, row in self._reservations.items()}
         return OwnershipEvidence(reserved, self._published_by_name if reads_dns else None, ends)
@@ -168,7 +175,7 @@ class NameDiscovery:
         self._reader = reader
         recorders: dict[NameSource, EventRecorder] = {}
         reported_gaps = SourceGaps()
-        changes: dict[str, tuple[Target, ...]] = {}
+        changes = Discovered()
         overdue_mono = math.inf
         readable_sources = reader.readable_sources
         contested_names = reader.contested_names
@@ -176,15 +183,13 @@ class NameDiscovery:
             assert self._settings is not None
             revision = self._change_signal.revision
             now_mono = self._clock.now().mono
-            backlog = {
-                key: targets
-                for key, targets in changes.items()
-                if self._targets.get(key, ()) != targets
-                and table_of(key.partition("://")[2], self._settings.name_tables)
-            }
+            backlog = Discovered(
+                declarations=self._unstored(changes.declarations, self._stored.declarations),
+                claims=self._unstored(changes.claims, self._stored.claims),
+            )
             if len(backlog) < len(changes) or not backlog:
                 overdue_mono = now_mono + UNUSED_S_MAX
-            snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
+            snapshot = (self._stored | backlog).without_empty_rows()
             evidence = self._evidence(backlog)
             released = self._get_released()
             found = await reader.read_changes(self._settings, snapshot, released, evidence)
@@ -192,10 +197,10 @@ class NameDiscovery:
                 self._report_contested_names(contested_names := reader.contested_names)
             changes = backlog | found
             if changes:
-                self._report_targets(dict(changes))
+                self._report_targets(changes)
             if reader.readable_sources != readable_sources:
                 self._report_readable_sources(readable_sources := reader.readable_sources)
-            gaps = find_gaps(reader.failed_sources, reader.objects_by_source, snapshot)
+            gaps = find_gaps(reader.failed_sources, reader.objects_by_source, snapshot.declarations)
             if gaps != reported_gaps:
                 self._controller.report_gaps(gaps)
                 reported_gaps = gaps
@@ -233,7 +238,7 @@ class NameDiscovery:
             send=source.send_request,
             notice=self._event_notice,
             clock=self._clock,
-            stored_targets=self._targets,
+            declarations=self._stored.declarations,
         )
 
     def _alert(self, problems: Problems) -> None:

@@ -6,16 +6,14 @@ from collections.abc import Sequence
 
 from dnslb.discovery.names.object_index import Readings
 from dnslb.model.balancers.discovered_names import (
+    DeclaredNames,
     SourceGaps,
-    decode_declarations,
     source_id,
-    stored_names,
 )
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 
 
 def find_gaps(
-    failed_sources: Sequence[str], readings: Readings, stored_targets: DiscoveredTargets
+    failed_sources: Sequence[str], readings: Readings, declarations: DeclaredNames
 ) -> SourceGaps:
     """Return the failed sources, and the stored declarations that ``readings`` no longer has."""
     if not failed_sources:
@@ -29,10 +27,10 @@ def find_gaps(
             if obj.error and obj.label:  # It keeps its last valid declaration.
                 invalid.add((obj.label, source))
     deleted_by_name = {}
-    for name, targets in stored_names(stored_targets):
+    for name, entries in declarations.items():
         origins = (
             (declaration.label, sources_by_id[declaration.source])
-            for declaration in decode_declarations(targets)
+            for declaration in entries
             if declaration.source in sources_by_id
         )
         if deleted := tuple(o for o in origins if (*o, name) not in listed and o not in invalid):

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set as AbstractSet
 from functools import partial
 
-from dnslb.model.balancers.discovered_names import stored_names
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver
 
@@ -29,13 +28,13 @@ class HostTrackers:
         self._clock = clock
         self._is_down = is_down
         self._trackers_by_host: dict[str, RecordTracker[str]] = {}
-        self._stored_targets: DiscoveredTargets = {}
+        self._declarations: DeclaredNames = {}
         # The discovered names that have each stored address of each host name; built on demand.
         self._index: dict[str, dict[str, list[str]]] | None = None
 
-    def update(self, needed_hosts: AbstractSet[str], stored_targets: DiscoveredTargets) -> None:
+    def update(self, needed_hosts: AbstractSet[str], declarations: DeclaredNames) -> None:
         """Use the stored names, and drop the trackers that have no use any more."""
-        self._stored_targets = stored_targets
+        self._declarations = declarations
         self._index = None
         for host in self._trackers_by_host.keys() - needed_hosts:
             if not self._names_by_address(host):
@@ -61,7 +60,7 @@ class HostTrackers:
     def _names_by_address(self, host: str) -> dict[str, list[str]]:
         if self._index is None:
             self._index = {}
-            for name, targets in stored_names(self._stored_targets):
-                for target in targets:
+            for name, entries in self._declarations.items():
+                for target in (target for entry in entries for target in entry.targets):
                     self._index.setdefault(target.name, {}).setdefault(target.host, []).append(name)
         return self._index.get(host.rstrip("."), {})

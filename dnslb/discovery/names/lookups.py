@@ -9,7 +9,7 @@ import trio
 
 from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.names.sources import POLL_INTERVAL_S
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker
 
@@ -93,7 +93,7 @@ class HostLookups:
         self.by_name: dict[str, HostLookup] = {}
 
     def update(
-        self, names_by_team: Mapping[str, Sequence[str]], stored_targets: DiscoveredTargets
+        self, names_by_team: Mapping[str, Sequence[str]], declarations: DeclaredNames
     ) -> None:
         """Keep exactly these lookups. A name's stored addresses stay if its first lookup fails.
 
@@ -103,7 +103,7 @@ class HostLookups:
         queue_by_name: dict[str, _TeamQueue] = {}
         for team in sorted(names_by_team, key=lambda team: -len(set(names_by_team[team]))):
             queue_by_name |= dict.fromkeys(names_by_team[team], self._queues[team])
-        self._trackers.update(queue_by_name.keys(), stored_targets)
+        self._trackers.update(queue_by_name.keys(), declarations)
         old_lookups = self.by_name
         self.by_name = {}
         for name, queue in queue_by_name.items():

@@ -14,7 +14,7 @@ from dnslb.discovery.declaring_object import DeclaringObject, HostProblem
 from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.kubernetes.objects import is_publishable
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
-from dnslb.discovery.names.admission import Declarations, TableAdmission
+from dnslb.discovery.names.admission import TableAdmission
 from dnslb.discovery.names.alerts import Problems, refusal_problems, unreadable_problem
 from dnslb.discovery.names.capacity import NameCapacityTracker, ReleasedRRsets
 from dnslb.discovery.names.host_trackers import HostTrackers
@@ -27,14 +27,13 @@ from dnslb.discovery.names.waiting_claims import claim_changes
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import (
-    DECLARED,
-    UNDECLARED,
+    Declarations,
+    DeclaredNames,
+    Discovered,
     NameTable,
-    decode_declarations,
-    encode_declarations,
     table_of,
 )
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.changed_keys import changed_keys
 from dnslb.model.names import is_within
 from dnslb.model.state.decision_settings import Settings
@@ -55,21 +54,21 @@ class _Admissions:
         tables = settings.name_tables
         self.by_domain = {t.domain: TableAdmission(t, tables, settings.dns_names) for t in tables}
         self.sources = {(t.domain, key): SourceObjects(t) for t in tables for key in t.sources}
-        self.capacity = NameCapacityTracker(settings, {})
+        self.capacity = NameCapacityTracker(settings, Discovered())
         self.stored_by_domain: dict[str, dict[str, Declarations]] = {t.domain: {} for t in tables}
-        self._targets: DiscoveredTargets = {}
+        self._declarations: DeclaredNames = {}
 
-    def use_stored(self, targets: DiscoveredTargets, released: ReleasedRRsets) -> None:
-        """Decode the stored names that have changed."""
-        self.capacity.use_stored(targets, released)
-        for key in changed_keys(self._targets, targets):
-            name = key.removeprefix(DECLARED)
-            if key.startswith(DECLARED) and (table := table_of(name, self.settings.name_tables)):
+    def use_stored(self, discovered: Discovered, released: ReleasedRRsets) -> None:
+        """Sort the stored names that have changed into their tables."""
+        self.capacity.use_stored(discovered, released)
+        declarations = discovered.declarations
+        for name in changed_keys(self._declarations, declarations):
+            if table := table_of(name, self.settings.name_tables):
                 stored = self.stored_by_domain[table.domain]
-                stored[name] = decode_declarations(targets.get(key, ()))
+                stored[name] = declarations.get(name, ())
                 if not stored[name]:
                     del stored[name]
-        self._targets = targets
+        self._declarations = declarations
 
 
 class NameReader:
@@ -135,11 +134,11 @@ class NameReader:
     async def read_changes(
         self,
         settings: Settings,
-        stored_targets: DiscoveredTargets,
+        discovered: Discovered,
         released: ReleasedRRsets = None,
         evidence: OwnershipEvidence = NO_EVIDENCE,
-    ) -> dict[str, tuple[Target, ...]]:
-        """Return the changes to the names in ``stored_targets``, and update `problems`.
+    ) -> Discovered:
+        """Return the changes to the names in ``discovered``, and update `problems`.
 
         Other tasks run meanwhile. What they change is covered by the next call.
         """
@@ -148,10 +147,10 @@ class NameReader:
             self._admissions = _Admissions(settings)
         admissions = self._admissions
         admissions.settings = settings  # An equal copy would be compared in depth on every call.
-        admissions.use_stored(stored_targets, released)
-        readings_by_domain = self._read_sources(tables, stored_targets)
-        self._update_source_states(stored_targets, evidence.reserved)
-        changes: dict[str, tuple[Target, ...]] = {}
+        admissions.use_stored(discovered, released)
+        readings_by_domain = self._read_sources(tables, discovered.declarations)
+        self._update_source_states(discovered, evidence.reserved)
+        changes: dict[str, Declarations] = {}
         claims: dict[str, Declarations] = {}
         unread_keys: set[str] = set()
         for table in tables:
@@ -163,15 +162,15 @@ class NameReader:
             steps = admissions.by_domain[table.domain].admit(
                 stored, readings, admissions.capacity.reserve, evidence
             )
-            for name, declarations in sorted((await _run_in_turns(steps)).items()):
-                changes[DECLARED + name] = encode_declarations(declarations)
+            changes.update(sorted((await _run_in_turns(steps)).items()))
             claims |= admissions.by_domain[table.domain].waiting_claims
             unread_keys.update(key for key in table.sources if key not in readings)
         self._update_refusals(tables)
-        return changes | claim_changes(claims, stored_targets, evidence.reserved, unread_keys)
+        new_claims = claim_changes(claims, discovered.claims, evidence.reserved, unread_keys)
+        return Discovered(declarations=changes, claims=new_claims)
 
     def _read_sources(
-        self, tables: Sequence[NameTable], stored_targets: DiscoveredTargets
+        self, tables: Sequence[NameTable], declarations: DeclaredNames
     ) -> dict[str, Readings]:
         """Return the resolved objects of each table, and start the lookups that they need."""
         source_keys = (key for table in tables for key in table.sources)
@@ -183,7 +182,7 @@ class NameReader:
         }
         for (_, key), source_objects in self._admissions.sources.items():
             source_objects.update(self.objects_by_source.get(key, ()))
-        self._update_lookups(tables, stored_targets)
+        self._update_lookups(tables, declarations)
         self.problems = {}
         readings_by_domain: dict[str, Readings] = {
             table.domain: {
@@ -218,18 +217,19 @@ class NameReader:
             self._refusal_problems = refusal_problems(self.refusals, note)
         self.problems |= self._refusal_problems
 
-    def _update_source_states(self, targets: DiscoveredTargets, reserved: Container[str]) -> None:
+    def _update_source_states(self, stored: Discovered, reserved: Container[str]) -> None:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
         read_keys = self.objects_by_source.keys()
         for key, source in self._sources.items():
             if problem := source.problem:
-                problem = problem if key in read_keys else unreadable_problem(key, problem, targets)
+                if key not in read_keys:
+                    problem = unreadable_problem(key, problem, stored.declarations)
                 self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = problem
         pending = {name for name, entry in self._lookups.by_name.items() if entry.problem is None}
         # A pending lookup may bring back a name whose records or reservation are about to end.
         # Any other must not delay that for the names of other teams.
         unresolved_names = self._names_awaiting(pending) if pending else ()
-        may_return = any(n in reserved or UNDECLARED + n in targets for n in unresolved_names)
+        may_return = any(n in reserved or n in stored.tombstones for n in unresolved_names)
         is_waiting = any(source.is_waiting for source in self._sources.values())
         self.readable_sources = () if may_return or is_waiting else tuple(read_keys)
         self.has_all_responses = not (pending or is_waiting) and all(
@@ -242,7 +242,7 @@ class NameReader:
             if any(target.name in host_names for target in obj.targets):
                 yield from (host.removesuffix(".") for host in obj.hosts)
 
-    def _update_lookups(self, tables: Sequence[NameTable], targets: DiscoveredTargets) -> None:
+    def _update_lookups(self, tables: Sequence[NameTable], declarations: DeclaredNames) -> None:
         """Look up the host names of each namespace, and of each file that names none."""
         names_by_team: dict[str, list[str]] = {}
         for table in tables:
@@ -250,7 +250,7 @@ class NameReader:
                 for obj in self._admissions.sources[table.domain, key].unresolved.values():
                     for name in _host_names_to_resolve(obj, table):
                         names_by_team.setdefault(obj.namespace or key, []).append(name)
-        self._lookups.update(names_by_team, targets)
+        self._lookups.update(names_by_team, declarations)
 
     def _resolve(self, obj: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
         """Return an object with only its usable addresses, including those of its host names."""
@@ -340,15 +340,15 @@ async def read_names_once(
     get_resolver: Callable[[], Resolver],
     kubeconfigs: KubeconfigSelector,
     released_rrsets: ReleasedRRsets = None,
-) -> tuple[DiscoveredTargets, list[SourceProblem]]:
+) -> tuple[Discovered, list[SourceProblem]]:
     """Return the names that a new installation would store, and all problems, for ``check``."""
     clock = Clock()
     reader = NameReader(clock, HostTrackers(get_resolver, clock), kubeconfigs)
     read_watchers = set[object]()
     while True:
-        targets_by_key = await reader.read_changes(settings, {}, released_rrsets)
+        discovered = await reader.read_changes(settings, Discovered(), released_rrsets)
         if not (batch := [watcher for watcher in reader.watchers if watcher not in read_watchers]):
-            return targets_by_key, list(reader.problems.values())
+            return discovered, list(reader.problems.values())
         read_watchers.update(batch)
         async with trio.open_nursery() as nursery:
             for watcher in batch:

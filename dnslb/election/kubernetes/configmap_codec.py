@@ -1,9 +1,9 @@
 """Encodes the stored state as the data of a ConfigMap, and decodes it. No I/O.
 
     state.json      the state, in the format of a state file (with format version and digest)
-    additions.json  fields that newer releases added; optional
-    state.json.xz   replaces both if they are too large: the whole state, xz and base64 encoded
+    state.json.xz   replaces it if it is too large: the same, xz and base64 encoded
     claim           "<uid of the Lease> <term> <nonce>"
+    additions.json  the rest of a state in an earlier format; only read, and removed by a write
 
 Corrupt data raises an error that names recovery commands. It is never read as an empty state.
 """
@@ -12,25 +12,24 @@ from __future__ import annotations
 
 import base64
 import binascii
-import json
 import lzma
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from msgspec import structs
+
+from dnslb.election import state_codec
 from dnslb.election.kubernetes.api_codec import KubernetesObject, Payload
 from dnslb.election.state_codec import (
-    FORMAT_MAX,
     SavedState,
     from_bytes,
-    join_formats,
-    split_by_format,
     to_bytes,
 )
 from dnslb.errors import StoreError
 from dnslb.model.balancers.limits import STATE_BYTES_MAX
-from dnslb.model.state.facts import Facts
-from dnslb.model.state.stored_state import Flaps
+from dnslb.model.state.decision_rows import Flaps
+from dnslb.model.state.stored_state import TIMER_TABLE_NAMES, replace_fields
 
 JSON_KEY = "state.json"
 ADDITIONS_KEY = "additions.json"
@@ -103,11 +102,12 @@ def has_earlier_format(configmap: KubernetesObject) -> bool:
     The ConfigMap must be one that `decode_configmap` accepts.
     """
     payload = configmap.payload
-    document = _payload_text(payload, JSON_KEY) or lzma.decompress(
-        base64.b64decode(str(payload[XZ_KEY]))
-    )
-    stored_format: int = json.loads(document)["format"]
-    return stored_format < FORMAT_MAX
+    state_json = _payload_text(payload, JSON_KEY)
+    if state_json is None:
+        document = lzma.decompress(base64.b64decode(str(payload[XZ_KEY])))
+    else:
+        document = state_json.encode()
+    return state_codec.has_earlier_format(document)
 
 
 def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
@@ -117,25 +117,9 @@ def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
     two for 20,000 names.
     """
     claim = claimed_state.claim
-    base_state, additional_state = split_by_format(claimed_state.saved_state)
-    data = {JSON_KEY: to_bytes(base_state).decode()}
-    if additional_state != SavedState():
-        data[ADDITIONS_KEY] = to_bytes(additional_state).decode()
-    if _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # The compressed form has no `JSON_KEY` key. Older releases reject such a ConfigMap, so they
-        # cannot misread the compressed data.
-        data = {XZ_KEY: _compress(_with_rounded_ages(claimed_state.saved_state))}
-    has_flaps = bool(claimed_state.saved_state.state.checkpoint.guard.flaps)
-    if has_flaps and _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # The state is still too large, so drop the flap history. The only cost is that flapping
-        # endpoints are republished sooner after a leader change.
-        data = {XZ_KEY: _compress(_with_rounded_ages(claimed_state.saved_state, with_flaps=False))}
-    has_facts = bool(claimed_state.saved_state.state.facts.tables_in_use)
-    if has_facts and _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # The next leader rebuilds the facts, as after an older release. They must not block writes.
-        saved_state = _with_rounded_ages(claimed_state.saved_state, with_flaps=False)
-        state = replace(saved_state.state, facts=Facts())
-        data = {XZ_KEY: _compress(replace(saved_state, state=state))}
+    for data in _encodings(claimed_state.saved_state):
+        if _size_bytes(data) <= STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+            break
     if claim is not None:
         data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size_bytes(data)) > STATE_BYTES_MAX:
@@ -148,6 +132,22 @@ def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
 
 
 _CLAIM_BYTES_MAX = 1024
+
+
+def _encodings(saved_state: SavedState) -> Iterator[dict[str, str]]:
+    """Yield ever smaller forms of a state. Each has all overrides, and all owned records."""
+    yield {JSON_KEY: to_bytes(saved_state).decode()}
+    yield {XZ_KEY: _compress(_with_rounded_ages(saved_state))}
+    # Without the flap history, a new leader republishes flapping endpoints sooner.
+    smaller_state = _with_rounded_ages(saved_state, with_flaps=False)
+    if saved_state.state.guard.flaps:
+        yield {XZ_KEY: _compress(smaller_state)}
+    # Without the timers, a new leader pages later. They must not block a failover.
+    if any(map(saved_state.state.table, TIMER_TABLE_NAMES)):
+        no_timers = replace_fields(**{name: {} for name in TIMER_TABLE_NAMES})
+        yield {
+            XZ_KEY: _compress(replace(smaller_state, state=smaller_state.state.apply(no_timers)))
+        }
 
 
 def _size_bytes(data: Mapping[str, str]) -> int:
@@ -173,10 +173,8 @@ def decode_configmap(obj: KubernetesObject, location: str, namespace: str) -> Cl
             f"state automatically; {recovery_step}."
         )
     else:
-        saved = from_bytes(state_json.encode(), location, recovery_step)
-        if (additions := _payload_text(obj.payload, ADDITIONS_KEY)) is not None:
-            extras = from_bytes(additions.encode(), f"{ADDITIONS_KEY} in {location}", recovery_step)
-            saved = join_formats(saved, extras)
+        additions = (_payload_text(obj.payload, ADDITIONS_KEY) or "").encode()
+        saved = from_bytes(state_json.encode(), location, recovery_step, additions=additions)
     return ClaimedState(saved, _parse_claim(claim, location, recovery_step))
 
 
@@ -185,8 +183,7 @@ def _with_rounded_ages(saved_state: SavedState, *, with_flaps: bool = True) -> S
 
     Fractional digits make up most of the encoded size, and the guard does not need that precision.
     """
-    checkpoint = saved_state.state.checkpoint
-    guard = checkpoint.guard
+    guard = saved_state.state.guard
     flaps_by_member = {
         member: Flaps(
             history.count,
@@ -197,9 +194,9 @@ def _with_rounded_ages(saved_state: SavedState, *, with_flaps: bool = True) -> S
         for member, history in guard.flaps.items()
         if with_flaps
     }
-    loss_ages = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
-    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps_by_member, lost=loss_ages))
-    return replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
+    loss_ages = {member: float(round(age_s)) for member, age_s in guard.withdrawal_ages.items()}
+    guard = replace(guard, flaps=flaps_by_member, withdrawal_ages=loss_ages)
+    return replace(saved_state, state=structs.replace(saved_state.state, guard=guard))
 
 
 def _compress(saved_state: SavedState) -> str:

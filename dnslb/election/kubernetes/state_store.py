@@ -61,7 +61,7 @@ from dnslb.errors import (
     StoreUncertain,
 )
 from dnslb.model.election.lease import Lease, next_epoch
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
 from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
@@ -160,7 +160,7 @@ class KubernetesStateStore:
         self._wakeup = trio.Event()
         self._state_lost_event = trio.Event()
         self._publish_state: PublishState | None = None
-        self._published_state: StoredState | None = None
+        self._published_state: State | None = None
         self._claim: StateClaim | None = None
         self._last_snapshot: _Snapshot | None = None
         self._must_read = True
@@ -460,7 +460,7 @@ class KubernetesStateStore:
 
     # --------------------------------------------------------------------------------- proposing
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+    async def propose(self, changes: tuple[StateChange, ...]) -> State:
         async with self._lock:
             claim, remaining_s = self._require_claim()
             with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
@@ -544,7 +544,7 @@ class KubernetesStateStore:
             raise StoreImmutable(f"{self._description} is immutable.", self._name)
 
     async def _encode_state(self, claimed_state: ClaimedState) -> Payload:
-        if len(claimed_state.saved_state.state.checkpoint.owned) <= INLINE_ENCODE_RRSETS_MAX:
+        if len(claimed_state.saved_state.state.owned) <= INLINE_ENCODE_RRSETS_MAX:
             return encode_configmap(claimed_state, self._description)
         return await trio.to_thread.run_sync(
             encode_configmap, claimed_state, self._description, abandon_on_cancel=True

@@ -43,7 +43,8 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
     ZonesPossiblyChanged,
 )
-from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.election.migration.pseudo_sources import unpack_sources
+from dnslb.election.state_codec import DECODING_ERRORS
 from dnslb.errors import StoreError
 from dnslb.journal.codec.line_format import (
     AnyLine,
@@ -58,8 +59,8 @@ from dnslb.journal.codec.line_format import (
     WakeupLine,
 )
 from dnslb.journal.codec.redaction import redact_monitors, redact_settings
+from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
@@ -82,8 +83,7 @@ from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.grouping import group_by
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Facts, diff_facts
-from dnslb.model.state.stored_state import ConfigDigests, StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.sources.receiver.reason_text import decode_reason
 
@@ -171,10 +171,7 @@ class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
 
 
 class _StoredZoneNotice(msgspec.Struct, omit_defaults=True):
-    """The stored form of `ZonesPossiblyChanged` and of `RateLimitWaitsChanged`.
-
-    They share one name in the journal, because 0.9.0 cannot read an event with an unknown name.
-    """
+    """The stored form of `ZonesPossiblyChanged` and of `RateLimitWaitsChanged`."""
 
     zones: tuple[str, ...]
     rate_limit: RateLimitWaitsChanged | None = None
@@ -185,8 +182,8 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "command": CommandReceived,
     "commit-failed": CommitFailed,
     "compared": MemberConfigsCompared,
+    "discovered": EndpointsDiscovered,
     "fence": MarkerClaimEnded,
-    "found": EndpointsDiscovered,
     "leader": LeaderChanged,
     "lease": LeaseChanged,
     "marker": MarkerRead,
@@ -338,6 +335,10 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
     if name == "touched":
         notice = msgspec.json.decode(raw_json, type=_StoredZoneNotice)
         return notice.rate_limit or ZonesPossiblyChanged(notice.zones)
+    if name == "found":  # The name of "discovered" in format 1.
+        fields_by_name = msgspec.json.decode(raw_json)
+        discovered, _ = unpack_sources(fields_by_name.pop("found"))
+        return replace(msgspec.convert(fields_by_name, EndpointsDiscovered), found=discovered)
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "
@@ -387,8 +388,7 @@ class EventEncoder:
         self._list_ids = count()
         # Each agent's last report, with the number of its monitor list.
         self._last_report_by_agent: dict[str, tuple[int, Report]] = {}
-        self._state = StoredState()
-        self._has_active_config = False
+        self._state_encoder = StateLineEncoder()
         self._last_events: dict[str, tuple[Event, Now]] = {}
 
     def current_state_events(self) -> Iterator[tuple[Event, Now]]:
@@ -431,16 +431,14 @@ class EventEncoder:
         for stale_key in [key for key in self._last_events if key.startswith("sighted ")]:
             del self._last_events[stale_key]
 
-    def _guard_age_s(self, state: StoredState, now: Now) -> float:
+    def _guard_age_s(self, state: State, now: Now) -> float:
         """Return the seconds since the withdrawal guard's part of ``state`` was last updated.
 
         A commit that only stores an operator's command leaves that part unchanged, and does not
         reset the age.
         """
         match self._last_events.get("state"):
-            case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.checkpoint.guard is (
-                state.checkpoint.guard
-            ):
+            case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.guard is state.guard:
                 return age_s + now.mono - loaded_at.mono
             case _:
                 return 0.0
@@ -456,9 +454,9 @@ class EventEncoder:
             case SettingsChanged(settings):
                 yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
-                yield self._encode_state(state, now, guard_age_s=guard_age_s)
+                yield self._state_encoder.encode(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
-                yield self._encode_state(state, now, ticket=ticket)
+                yield self._state_encoder.encode(state, now, ticket=ticket)
             case ZoneResultBatch(results, is_followed):
                 encoded_events = [_encode_event(result) for result in results]
                 raw_events = [(name, _raw(value)) for name, value in encoded_events]
@@ -514,38 +512,6 @@ class EventEncoder:
             followed=event.is_followed,
         )
 
-    def _encode_state(
-        self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
-    ) -> StoredStateLine:
-        old_checkpoint = self._state.checkpoint
-        checkpoint = state.checkpoint
-        old_history = self._state.operator.history
-        facts_change = diff_facts(self._state.facts, state.facts)
-        self._state = state
-        # Write only the commands that are new; `EventDecoder` adds them to the history that it has.
-        commands = state.operator.history
-        if old_history and old_history[-1] in commands:
-            commands = commands[commands.index(old_history[-1]) + 1 :]
-        state = replace(state, operator=replace(state.operator, history=commands))
-        prev = old_checkpoint.owned
-        upserted_keys = replaced_keys(prev, checkpoint.owned)
-        keys = sorted(removed_keys(prev, checkpoint.owned, upserted_keys))
-        delta = replace(checkpoint, owned={key: checkpoint.owned[key] for key in upserted_keys})
-        if is_same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
-            delta = replace(delta, precedent=ConfigDigests())
-        self._has_active_config = True
-        saved_state = SavedState(replace(state, checkpoint=delta, facts=Facts()))
-        raw_state = msgspec.Raw(to_bytes(saved_state, was_stored=True).strip())
-        return StoredStateLine(
-            at=now,
-            state=raw_state,
-            gone=keys,
-            in_force=not is_same,
-            ticket=ticket,
-            guard_age_s=guard_age_s,
-            facts=facts_change,
-        )
-
 
 class EventDecoder:
     """Decodes journal lines into controller events.
@@ -558,7 +524,12 @@ class EventDecoder:
         self._monitor_lists: dict[int, MonitorList] = {}
         self._last_report_by_agent: dict[str, tuple[int, Report]] = {}
         self._settings = Settings()
-        self.state = StoredState()
+        self._state_decoder = StateLineDecoder()
+
+    @property
+    def state(self) -> State:
+        """The stored state as of the last line."""
+        return self._state_decoder.state
 
     def try_decode(self, line: AnyLine, on_skip: Callable[[str], None] = log.debug) -> Event | None:
         """Decode a line like `decode`, but pass an error to ``on_skip`` and return None."""
@@ -578,7 +549,7 @@ class EventDecoder:
         except StoreError as error:
             # Its message has advice for the state file, which does not apply here.
             raise UnreadableLine("a recorded state is damaged") from error
-        except (msgspec.MsgspecError, ValueError, LookupError) as error:
+        except DECODING_ERRORS as error:
             raise UnreadableLine(f"invalid journal line: {error}") from error
 
     def _decode_line(self, line: AnyLine) -> Event | None:
@@ -598,7 +569,7 @@ class EventDecoder:
                 self._settings = _decode_cached(raw_settings, Settings)
                 return SettingsChanged(self._settings)
             case StoredStateLine():
-                self._apply_state_line(line)
+                self._state_decoder.apply(line)
                 if line.ticket is None:
                     return StateLoaded(self.state, line.guard_age_s)
                 return Committed(line.ticket, self.state)
@@ -656,22 +627,6 @@ class EventDecoder:
         )
         self._last_report_by_agent[line.agent] = line.monitors, report
         return report
-
-    def _apply_state_line(self, line: StoredStateLine) -> None:
-        state = from_bytes(bytes(line.state), "a line of the journal").state
-        old_checkpoint = self.state.checkpoint
-        delta = state.checkpoint
-        owned_rrsets_by_key = dict(old_checkpoint.owned)
-        for key in (*line.gone, *delta.owned):
-            owned_rrsets_by_key.pop(key, None)
-        owned_rrsets_by_key.update(delta.owned)
-        active_config = delta.precedent if line.in_force else old_checkpoint.precedent
-        checkpoint = replace(delta, owned=owned_rrsets_by_key, precedent=active_config)
-        operator = replace(state.operator, history=self.state.operator.history)
-        for command_record in state.operator.history:
-            operator = command_record.apply(operator)
-        facts = line.facts.apply(self.state.facts) if line.facts else self.state.facts
-        self.state = replace(state, operator=operator, checkpoint=checkpoint, facts=facts)
 
 
 def _changed_redirects(prev: Report | None, report: Report) -> tuple[int, ...] | None:

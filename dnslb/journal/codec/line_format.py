@@ -7,20 +7,21 @@ needs a new name.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from dnslb.compat.address_override_encoding import OverrideCopy
+from dnslb.election.migration.earlier_state import stored_subject
 from dnslb.errors import LocalError
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.facts import RecordFacts
+from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 from dnslb.model.votes.health import VerdictState
 
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
 """The version of the journal format. Readers reject higher versions."""
 
 
@@ -119,24 +120,21 @@ class StoredStateLine(InputLine, tag="state"):
     """The contents of the state store changed."""
 
     state: msgspec.Raw
-    """The stored state, in the format of the state file.
-
-    To save space, it includes only the RRsets that changed since the previous state line.
-    """
+    """What is new or has changed since the previous state line, in the format of the state file."""
     gone: list[RRsetKey] = []
     """The RRsets that were removed from the state."""
-    in_force: bool = True
-    """Whether ``state`` includes the active configuration.
-
-    If not, the active configuration is unchanged since the previous state line.
-    """
+    removed: dict[str, tuple[str, ...]] = {}
+    """See `RowChange.removed`."""
+    replaced: tuple[str, ...] = ()
+    """See `RowChange.replaced`."""
     ticket: int | None = None
     """The ticket (id) of the commit that produced this state; None if the state was loaded from the
     store.
     """
     guard_age_s: float = 0.0
-    facts: RecordFacts | None = None
-    """How the facts changed since the previous state line; ``state`` does not include them."""
+    in_force: bool = True
+    """Only format 1 has this field and the next; see `apply_state_line`."""
+    facts: msgspec.Raw = msgspec.Raw()
 
 
 class GenericEventLine(InputLine, tag="event"):
@@ -192,7 +190,7 @@ class EndpointLine(NamedTuple):
     published: bool
     flaps: int
     reason: str
-    override: OverrideCopy | None = None
+    override: Override | None = None
 
 
 class LoadBalancerLine(JournalLine, tag="lb"):
@@ -215,7 +213,7 @@ class LoadBalancerLine(JournalLine, tag="lb"):
     gone: list[str] = []
     """The ids of the endpoints that were removed."""
     ipv4: VerdictState | None = None
-    """See `LoadBalancerView.ipv4_health`. Releases up to 0.8.0 do not record it."""
+    """See `LoadBalancerView.ipv4_health`; None also in journals up to 0.8.0."""
 
 
 class LoadBalancerRemovedLine(JournalLine, tag="lb-gone"):
@@ -249,10 +247,7 @@ class AgentsLine(JournalLine, tag="agents"):
 
 
 class AlertLine(NamedTuple):
-    """The stored fields of a `StatusAlert`.
-
-    Do not add fields: they are stored as an array, and older releases reject a longer one.
-    """
+    """The stored fields of a `StatusAlert`."""
 
     severity: Severity
     kind: str
@@ -337,4 +332,14 @@ def from_bytes(data: bytes) -> AnyLine:
             "the journal was written by a later release of dnslb: it has format "
             f"{line.format}, but this release supports only formats up to {FORMAT_VERSION}"
         )
+    if isinstance(line, LoadBalancerLine):
+        line.endpoints = list(map(_with_plain_subject, line.endpoints))
     return line
+
+
+def _with_plain_subject(line: EndpointLine) -> EndpointLine:
+    """Undo the endpoint id as which format 1 recorded an override's address or CNAME target."""
+    override = line.override
+    if override is None or (subject := stored_subject(override.endpoint)) == override.endpoint:
+        return line
+    return line._replace(override=replace(override, endpoint=subject))

@@ -6,9 +6,8 @@ Only what changed since the previous step is written.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import fields, replace
 
-from dnslb.compat.address_override_encoding import encode_override
 from dnslb.decide.events_and_actions import Action, ApplyPlan, Log, PublishStatus
 from dnslb.journal.codec.line_format import (
     AgentsLine,
@@ -23,6 +22,7 @@ from dnslb.journal.codec.line_format import (
     LogEntryLine,
     PlanSubmittedLine,
 )
+from dnslb.model.operator_commands import Cordon, Override
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
@@ -104,7 +104,7 @@ class OutputWriter:
                 endpoint_view.published,
                 endpoint_view.flap_count,
                 endpoint_view.reason,
-                encode_override(endpoint_view.override) if endpoint_view.override else None,
+                _as_plain_override(endpoint_view.override),
             )
             for endpoint_view in view.endpoints
         }
@@ -143,6 +143,13 @@ class OutputWriter:
             if self._written_changes_by_id.get(change_id) != change:
                 yield DnsChangeLine(change)
         self._written_changes_by_id = by_id
+
+
+def _as_plain_override(override: Override | None) -> Override | None:
+    """Return an override without the fields of a subclass, which are not journaled."""
+    if not isinstance(override, Cordon):
+        return override
+    return Override(*(getattr(override, field.name) for field in fields(Override)))
 
 
 def _to_agent_entry(view: AgentView) -> AgentStatusEntry:

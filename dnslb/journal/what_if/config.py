@@ -246,7 +246,7 @@ class _WhatIfRun:
             case StateLoaded(state) | Committed(_, state):
                 old_state, self._real_state = self._real_state, state
                 is_leader = self._simulation.is_leader
-                rrsets = {} if is_leader else changed_rrsets(old_state.checkpoint, state.checkpoint)
+                rrsets = {} if is_leader else changed_rrsets(old_state, state)
                 self._simulation.adopt_real_state(state, rrsets)
             case _:
                 pass

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from msgspec import structs
+
 from dnslb.decide import events_and_actions
 from dnslb.decide.controller import Controller
 from dnslb.journal.failed_writes import WriteFailureSimulator
@@ -31,12 +33,18 @@ from dnslb.model.dns.records import (
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.names import lookup_by_zone
 from dnslb.model.operator_commands import Command
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
-from dnslb.model.state.stored_state import OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.state.stored_state import RecordDecisions, State, merge_rows
 from dnslb.model.views.status import ChangeView, Status
 from dnslb.model.votes.health import Report
 
 _STEPS_MAX = 10_000
+_ADOPTED_TABLES = (
+    *("overrides", "pauses", "approvals", "rejections", "deletions", "commands"),
+    *("discovered_endpoints", "declarations", "claims", "tombstones"),
+)
+"""What operators and discovery have stored, which the simulation cannot produce by itself."""
 _STEP_S_MIN = 0.001
 
 
@@ -135,24 +143,22 @@ class Simulation:
         )
 
     def adopt_real_state(
-        self, real_state: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
+        self, real_state: State, changes: Mapping[RRsetKey, OwnedRRset | None]
     ) -> None:
         """Adopt the overrides and discovered endpoints of the real stored state.
 
         ``changes`` holds RRsets that another instance changed. They are applied only while the
         simulation is not the leader.
         """
-        old_checkpoint = self._stored.checkpoint
-        rrs = old_checkpoint.owned
-        real_targets = real_state.checkpoint.found
+        real_tables = {name: real_state.table(name) for name in _ADOPTED_TABLES}
+        state = structs.replace(self._stored, **real_tables)
         if changes and not self.is_leader:
-            rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
+            state = structs.replace(state, owned=merge_rows(state.owned, changes))
             for key, rr in changes.items():
                 self._set_rrset(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
-        elif (real_state.operator, real_targets) == (self._stored.operator, old_checkpoint.found):
+        elif state == self._stored:
             return
-        checkpoint = replace(old_checkpoint, owned=rrs, found=real_targets)
-        self._stored = replace(self._stored, operator=real_state.operator, checkpoint=checkpoint)
+        self._stored = state
         self._load_state()
 
     @property
@@ -307,7 +313,7 @@ def _initial_rrsets(initial_state: ReconstructedState) -> Iterator[tuple[RRsetKe
             key = RRsetKey(name, rtype)
             values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
             if values:
-                owned_rrset = initial_state.stored_state.checkpoint.owned.get(key)
+                owned_rrset = initial_state.stored_state.owned.get(key)
                 lb = by_name.get(name)
                 ttl = owned_rrset.ttl if owned_rrset else lb.policy.ttl if lb else 60
                 yield key, RRset(key, ttl, values)

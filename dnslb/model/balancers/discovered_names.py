@@ -24,15 +24,6 @@ from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.fingerprint import digest_of, fingerprint_fields
 from dnslb.model.names import lookup_by_zone, plain_name
 
-DECLARED = "discover://"
-"""The prefix of the pseudo discovery source under which a name's declarations are stored.
-
-Older releases can read it, and discard it like any source that they do not have.
-"""
-UNDECLARED = "undeclared://"
-"""The prefix of the pseudo discovery source under which a name's tombstone is stored."""
-CLAIMED = "claimed://"
-"""The same for the declarations that wait for the end of a name's reservation."""
 RESERVATION_S = 600.0
 """How long a name stays with its namespace after it was last declared there."""
 TABLE_NAMES_MAX = 1000
@@ -85,6 +76,52 @@ class Declaration(NamedTuple):
     def kind(self) -> str:
         """The object's kind, such as "Ingress"; "" for a file."""
         return self.label.partition(" ")[0]
+
+
+Declarations = tuple[Declaration, ...]
+DeclaredNames = Mapping[str, Declarations]
+"""The declarations of each name. In a change, a name without any is no longer declared."""
+
+
+class Tombstone(NamedTuple):
+    """Records when a name of a table with ``delete-after`` was undeclared."""
+
+    domain: str
+    since_wall: int
+    needs_approval: bool = False
+    """Whether it disappeared with more than half of the table's names."""
+
+
+@dataclass(frozen=True, slots=True)
+class Discovered:
+    """The tables of `State` that hold the results of discovery, or updates to their rows."""
+
+    endpoints: DiscoveredTargets = field(default_factory=dict)
+    declarations: DeclaredNames = field(default_factory=dict)
+    claims: DeclaredNames = field(default_factory=dict)
+    tombstones: Mapping[str, Tombstone] = field(default_factory=dict)
+
+    def __len__(self) -> int:
+        """Return the number of rows."""
+        return sum(map(len, (self.endpoints, self.declarations, self.claims, self.tombstones)))
+
+    def __or__(self, updates: Discovered) -> Discovered:
+        """Return the rows of both; those of ``updates`` take precedence."""
+        return Discovered(
+            {**self.endpoints, **updates.endpoints},
+            {**self.declarations, **updates.declarations},
+            {**self.claims, **updates.claims},
+            {**self.tombstones, **updates.tombstones},
+        )
+
+    def without_empty_rows(self) -> Discovered:
+        """Return the rows that would be stored, since an empty one stands for a removal."""
+        return Discovered(
+            {source: targets for source, targets in self.endpoints.items() if targets},
+            {name: entries for name, entries in self.declarations.items() if entries},
+            {name: entries for name, entries in self.claims.items() if entries},
+            self.tombstones,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,47 +179,16 @@ def describe_origin(label: str, source: str) -> str:
     return f"{label} in {source}" if label else source
 
 
-def encode_declarations(declarations: Iterable[Declaration]) -> tuple[Target, ...]:
-    """Return a name's declarations as they are stored: each as a target without a host, followed by
-    its own targets.
-    """
-    targets: list[Target] = []
-    for entry in declarations:
-        claim = f"{entry.source} {entry.namespace}"
-        targets += [Target("", path=entry.path, address=entry.label, site=claim), *entry.targets]
-    return tuple(targets)
-
-
-def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration, ...]:
-    """Return the declarations that `encode_declarations` has stored."""
-    start_indexes = [i for i, target in enumerate(encoded_targets) if not target.host]
-    declarations = []
-    for start, end in zip(start_indexes, [*start_indexes[1:], len(encoded_targets)], strict=False):
-        header = encoded_targets[start]
-        targets = tuple(encoded_targets[start + 1 : end])
-        source, _, namespace = header.site.partition(" ")
-        declarations.append(Declaration(source, namespace, header.address, header.path, targets))
-    return tuple(declarations)
-
-
-def stored_namespace(encoded_targets: Sequence[Target]) -> str:
-    """Return the namespace that has a name with these stored declarations, or ""."""
-    declarations = decode_declarations(encoded_targets)
+def declaring_namespace(declarations: Declarations) -> str:
+    """Return the namespace that has a name with these declarations, or ""."""
     return next((entry.namespace for entry in declarations if entry.namespace), "")
-
-
-def stored_names(targets_by_source: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
-    """Yield each name that has stored declarations, with their stored form."""
-    for source, targets in targets_by_source.items():
-        if source.startswith(DECLARED):
-            yield source.removeprefix(DECLARED), targets
 
 
 class _Expansion(NamedTuple):
     """The load balancers of one name, and the inputs that produced them."""
 
     templates: tuple[LoadBalancer, ...]
-    targets: tuple[Target, ...]
+    declarations: Declarations
     loadbalancers: tuple[LoadBalancer, ...]
 
 
@@ -192,29 +198,33 @@ NameCache = dict[str, _Expansion]
 
 def discovered_loadbalancers(
     tables: Sequence[NameTable],
-    targets: DiscoveredTargets,
+    discovered: Discovered,
     configured_names: Container[str],
     cache: NameCache,
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers of the declared names, except for ``configured_names``."""
+    targets = discovered.endpoints
     lbs_by_domain = {table.domain: _with_fallback(table.templates, targets) for table in tables}
     tables_by_domain = {table.domain: table for table in tables}
     snapshot = dict(cache)
     cache.clear()
-    for name, rows in sorted(stored_names(targets)):
+    for name, declarations in sorted(discovered.declarations.items()):
         table = lookup_by_zone(name.partition(".")[2], tables_by_domain)
         if table is None or name in configured_names:
             continue
         lbs = lbs_by_domain[table.domain]
-        if (entry := snapshot.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):
+        entry = snapshot.get(name)
+        if entry is None or (entry.templates, entry.declarations) != (lbs, declarations):
             # The addresses may have been stored before ``networks`` was set.
-            allowed = [
-                row for row in rows if not (row.host and target_problem(row, table.networks))
-            ]
-            declarations = decode_declarations(allowed)
-            entry = _Expansion(lbs, rows, expand_name(name, lbs, declarations))
+            allowed = [_within_networks(d, table.networks) for d in declarations]
+            entry = _Expansion(lbs, declarations, expand_name(name, lbs, allowed))
         cache[name] = entry
     return tuple(lb for expansion in cache.values() for lb in expansion.loadbalancers)
+
+
+def _within_networks(declaration: Declaration, networks: tuple[str, ...]) -> Declaration:
+    targets = (target for target in declaration.targets if not target_problem(target, networks))
+    return declaration._replace(targets=tuple(targets))
 
 
 def _with_fallback(

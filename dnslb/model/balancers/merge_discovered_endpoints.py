@@ -25,8 +25,6 @@ from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
 from dnslb.model.cname import CNAME
 from dnslb.model.names import plain_name
 
-_CORDON_MARK = "cordoned:"
-
 
 class Target(NamedTuple):
     """One discovered address to check. Empty fields take their values from the configuration."""
@@ -35,30 +33,20 @@ class Target(NamedTuple):
     port: int = 0
     protocol: Protocol | None = None
     path: str = ""
-    """The path of an HTTP check, or the mark that `as_cordoned` sets.
-
-    The mark has no field of its own, because older releases reject stored targets with more fields.
-    """
+    """The path of an HTTP check."""
     name: str = ""
     """The host name that resolved to ``host``, if any."""
     address: str = ""
     """The address to publish, if it differs from ``host``."""
     priority: int = 0
     site: str = ""
-
-    def as_cordoned(self, node: str) -> Target:
-        """Return this target marked as belonging to the cordoned Kubernetes node ``node``."""
-        return self._replace(path=_CORDON_MARK + node)
+    cordoned_node: str = ""
+    """The name of the target's Kubernetes node, if that node is cordoned."""
 
     @property
     def dns_value(self) -> str:
         """The address to publish."""
         return self.address or self.host
-
-    @property
-    def cordoned_node(self) -> str:
-        """The name of the target's Kubernetes node if that node is cordoned; otherwise ""."""
-        return self.path.removeprefix(_CORDON_MARK) if self.path.startswith(_CORDON_MARK) else ""
 
 
 class ListedTarget(NamedTuple):
@@ -181,8 +169,6 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
         if target.protocol is None or (template.monitor.protocol in HTTP_PROTOCOLS) == is_http
     )
     monitor = base.monitor
-    if target.cordoned_node:
-        target = target._replace(path="")
     if EXEC in (monitor.protocol, target.protocol):
         # A target may come from the network, so it must never choose the command to run.
         target = target._replace(protocol=monitor.protocol, path=monitor.path)

@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 from dnslb.model.names import lookup_by_zone, provider_of
 
 ALL_ZONES_KEY = ""
-"""The key in `Checkpoint.places` that covers all zones without an entry of their own."""
+"""The key in `State.zone_locations` that covers all zones without an entry of their own."""
 
 
 class ZoneHolder(NamedTuple):
@@ -74,8 +74,7 @@ def _choose_holder(
         return ZoneHolder(providers[0].name)
     if old_holder is not None and any(p.name == old_holder.provider for p in providers):
         return ZoneHolder(old_holder.provider, is_final=True)
-    # The stored state does not say which provider has the names without a suffix, because it comes
-    # from an older release or an unnamed provider. Choose the provider that writes to the stored
-    # location.
+    # The stored state does not say which provider has the names without a suffix, because it was
+    # migrated or its provider had no name. Choose the provider that writes to the stored location.
     name = next((provider.name for provider in providers if provider.place == location), "")
     return ZoneHolder(name, is_final=True)

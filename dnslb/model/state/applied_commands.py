@@ -9,21 +9,27 @@ from __future__ import annotations
 from collections import deque
 
 from dnslb.model.command_stamp import Stamp
-from dnslb.model.operator_commands import HISTORY_MAX, OperatorState
+from dnslb.model.operator_commands import HISTORY_MAX, CommandRecord
 
 
 class RevisionTimeline:
     """The times at which the operator state reached its recent revisions on this instance."""
 
     def __init__(self) -> None:
-        self._state = OperatorState()
+        self._history: tuple[CommandRecord, ...] = ()
         self._revisions: deque[tuple[float, int]] = deque(maxlen=HISTORY_MAX + 1)
 
-    def record(self, state: OperatorState, now_boot: float) -> None:
-        """Record the current operator state. Call this whenever it may have changed."""
-        if state.revision != self._state.revision:
-            self._revisions.append((now_boot, state.revision))
-        self._state = state
+    def record(self, history: tuple[CommandRecord, ...], now_boot: float) -> None:
+        """Record the current history of commands. Call this whenever it may have changed."""
+        old_revision = self.revision
+        self._history = history
+        if self.revision != old_revision:
+            self._revisions.append((now_boot, self.revision))
+
+    @property
+    def revision(self) -> int:
+        """The revision that was last recorded."""
+        return self._history[-1].revision if self._history else 0
 
     def revision_at(self, boot_s: float) -> int:
         """Return the revision that this instance had at ``boot_s``, or 0 if that is not known."""
@@ -35,7 +41,7 @@ class RevisionTimeline:
         ``known_revision`` is one that another member had when the stamped command was issued.
         """
         revision = max(known_revision, self.revision_at(stamp.issued_us / 1e6))
-        for record in self._state.history:
+        for record in self._history:
             if revision < record.revision <= stamp.revision and record.stamp.lease != stamp.lease:
                 return stamp._replace(revision=record.revision - 1)
         return stamp

@@ -17,7 +17,7 @@ class ReplacedInstance:
     old_ttls: tuple[tuple[str, float], ...] = ()
     """The DNS names whose TTL it lowered, each with the wall-clock time when the old TTL runs out.
 
-    `ANY_SCOPE` stands for all names. Releases up to 0.6.0 ignore this field and the next.
+    `ANY_SCOPE` stands for all names.
     """
     withdrawals: tuple[ReleasedAddress, ...] = ()
     """Its recent withdrawals, from configured and released names."""

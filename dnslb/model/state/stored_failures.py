@@ -16,7 +16,7 @@ _SIMULTANEOUS_S = 1.0
 
 
 def failure_key(name: str, address: str) -> str:
-    """Return the key of a row in `Facts.failures` or `Facts.disputes`."""
+    """Return the key of a row in `State.failures` or `State.disputes`."""
     return f"{name} {address}"
 
 
@@ -36,7 +36,7 @@ class StoredTimer:
     renewal_s: float | None = field(default=None, kw_only=True)
     """A running leader renews the row within this time, so that any longer gap is downtime.
 
-    None if that is not known, as with 0.6.0, or if no alert depends on it any more.
+    None if that is not known, or if no alert depends on it any more.
     """
 
     def downtime_s(self, started_wall: float) -> float:

@@ -1,201 +1,176 @@
-"""The persistent state that survives restarts and leader changes.
+"""The persistent state that survives restarts and leader changes, and the changes to it.
 
-It holds ages instead of monotonic instants, which are meaningless in another process. The loader
-adds the time that has passed since the state was composed (`leadership.md` 5.6).
+To store something new, add a field with a default to `State` or to one of its rows; no codec needs
+to change. A row is an immutable value that JSON can represent, with wall-clock times.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
-from typing import Literal
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
 
-from msgspec import UNSET, UnsetType
+from msgspec import structs
 
-from dnslb.model.balancers.auto_checks import AutoChecks, StoredAutoCheck
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
-from dnslb.model.balancers.provider_suffix_rules import HolderMap, ZoneHolder
-from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
-from dnslb.model.operator_commands import OperatorChange, OperatorState
-from dnslb.model.state.facts import Facts, RecordFacts
+from dnslb.model.balancers.auto_checks import StoredAutoCheck
+from dnslb.model.balancers.discovered_names import Declarations, Discovered, Tombstone
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.operator_commands import (
+    HISTORY_MAX,
+    Approval,
+    CommandRecord,
+    OperatorState,
+    Override,
+    Pause,
+)
+from dnslb.model.override_records import (
+    OverrideKey,
+    OverrideRecord,
+    hidden_overrides,
+    overrides_in_effect,
+    records_from_rows,
+)
+from dnslb.model.state.decision_rows import ConfigDigests, GuardState, OwnedRRset
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.released_addresses import ReleasedAddress
+from dnslb.model.state.replaced_instances import ReplacedInstance
+from dnslb.model.state.stored_failures import StoredFailure, StoredLag, StoredTimer
+from dnslb.model.state.table_rows import (
+    ActiveName,
+    AddressOwner,
+    EmptiedName,
+    HoldReason,
+    NewName,
+    Reservation,
+)
+from dnslb.model.state.tables import RowChange, Tables
+from dnslb.model.steered_facts import SteeredFacts
 
-UNCONFIRMED_MAX = 4
-"""The maximum number of earlier unconfirmed writes that are remembered per RRset."""
-LbAddress = tuple[str, str]
-"""A published address: (load balancer, address)."""
-PROPAGATION_S_MAX = 600.0
-"""How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
-
-
-@dataclass(frozen=True, slots=True)
-class OwnedRRset:
-    """The stored state of an RRset that dnslb manages.
-
-    An empty tuple of addresses means that the RRset is known not to exist.
-    """
-
-    zone: str
-    ttl: int
-    values: tuple[str, ...]
-    """The addresses that were last written or adopted."""
-    intended: tuple[str, ...] | None = None
-    """The addresses of a write that was about to be sent and is not yet confirmed."""
-    earlier: tuple[tuple[str, ...], ...] = ()
-    """The address sets that may be in DNS because of earlier writes whose outcome is unknown."""
-    asked_ttl: int | UnsetType = UNSET
-    """The TTL that dnslb requested, if the provider stored a different one (``ttl``).
-
-    If the provider accepted the requested TTL, this field is omitted from the stored state.
-    Releases before 0.4.0 ignore it.
-    """
-    proxied: bool | UnsetType = UNSET
-    """True if the name is behind the DNS service's proxy; otherwise omitted from the stored state.
-
-    The service loses this setting when the name's records are deleted, so dnslb needs it to restore
-    them. Releases before 0.4.0 ignore it.
-    """
-    attributes: RecordAttributes | UnsetType = UNSET
-    """The attributes of the present and the withdrawn records; omitted if there are none."""
-    old_ttl: OldTtl | UnsetType = UNSET
-    """Omitted unless dnslb has lowered the TTL. Releases before 0.4.0 ignore it."""
-    empty_sources: tuple[str, ...] | UnsetType = UNSET
-    """The discovery sources that had no result while something else listed all of these addresses.
-
-    They do not keep a removed address in DNS (`votes.md` 3.11). Omitted if there are none.
-    Releases before 0.4.0 ignore it.
-    """
-    withdrawn: tuple[tuple[str, float], ...] | UnsetType = UNSET
-    """The recently withdrawn addresses, each with the wall-clock time until which it may be cached.
-
-    With these, ``drain --wait`` finds the name under another leader. Omitted if there are none.
-    Releases up to 0.4.0 ignore it.
-    """
-    released: tuple[ReleasedAddress, ...] | UnsetType = UNSET
-    """What ``withdrawn`` had at all released names; one arbitrary RRset stores it.
-
-    Releases up to 0.4.0 ignore it here. They would refuse a new field of the state itself, and take
-    an empty RRset at the released name for one that they still own.
-    """
-    created: bool | UnsetType = UNSET
-    """True if a confirmed write of dnslb created the RRset, below a ``[discover]`` table's domain.
-
-    Otherwise it is omitted, and the RRset counts as adopted. Releases up to 0.4.0 ignore it.
-    """
-    passed_paths: tuple[tuple[str, str], ...] | UnsetType = UNSET
-    """For each address of a discovered name, a digest of the team's path with which it was last
-    healthy, or "" if it has not been healthy since that path changed (`guard.md` 4.4).
-
-    Addresses that passed with the table's path are omitted. Releases up to 0.4.0 ignore it.
-    """
-    release: Literal["removed", "listed"] | UnsetType = UNSET
-    """Set from the name's release until DNS is first read after its return; otherwise omitted.
-
-    An external edit in that time ends the ownership. "listed" means that the RRset counts as ours
-    only because the marker lists the name (`leadership.md` 3.9). Releases up to 0.5.0 ignore it.
-    """
-
-    @property
-    def newest(self) -> tuple[str, ...]:
-        """The addresses in DNS, assuming that the latest write succeeded."""
-        return self.values if self.intended is None else self.intended
-
-    @property
-    def is_being_created(self) -> bool:
-        """Whether dnslb intends to create the RRset, and does not know that it has succeeded."""
-        return bool(self.intended) and not self.values
-
-    @property
-    def possible_values(self) -> tuple[tuple[str, ...], ...]:
-        """Every set of addresses that our own writes may have left in DNS."""
-        intended_values = () if self.intended is None else (self.intended,)
-        return (self.values, *intended_values, *self.earlier)
+_Key = TypeVar("_Key")
+_Row = TypeVar("_Row")
 
 
-@dataclass(frozen=True, slots=True)
-class WithdrawalWindow:
-    """The current time window of the withdrawal limit."""
+class State(Tables, frozen=True):
+    """Everything that a state store persists. The field names are stored."""
 
-    age_s: float
-    base: Mapping[str, int]
-    """The number of addresses that each load balancer had published when the window opened."""
-    withdrawn: frozenset[LbAddress] = frozenset()
-    """The addresses withdrawn since the window opened."""
+    # What operators have commanded.
+    overrides: Mapping[str, OverrideRecord] = {}
+    """The drains and forces, one row per command; see `records_to_rows` for the keys."""
+    pauses: Mapping[str, Pause] = {}
+    """The pauses, by scope."""
+    approvals: Mapping[str, Approval] = {}
+    """The approved held changes, by id."""
+    rejections: Mapping[str, Approval] = {}
+    """The rejected held changes, by id."""
+    deletions: Mapping[str, Approval] = {}
+    """The released names whose RRsets are to be deleted, each with who requested it."""
+    commands: Mapping[str, CommandRecord] = {}
+    """The most recent commands, by `command_key`."""
 
-
-@dataclass(frozen=True, slots=True)
-class HeldWithdrawals:
-    """The withdrawals from one RRset that are held for approval."""
-
-    episode: int
-    """The sequence number of this hold period.
-
-    A hold period lasts until the RRset has no held withdrawals left.
-    """
-    age_s: float
-    addresses: frozenset[str]
-
-
-@dataclass(frozen=True, slots=True)
-class Flaps:
-    """The flap damping state of one address."""
-
-    count: int
-    """The number of flaps that still lengthen the wait before the address is republished."""
-    returned_age_s: float | None
-    """Seconds since the last recovery."""
-    changed_age_s: float
-    """Seconds since the last flap, failure or halving of ``count``."""
-    failures: int = 0
-    """The number of times that the address failed in the last hour.
-
-    Stored only while the flap ``count`` is 0.
-    """
-
-
-@dataclass(frozen=True, slots=True)
-class GuardState:
-    """The persistent state of the withdrawal limit, flap damping and manual failback."""
-
-    window: WithdrawalWindow | None = None
-    held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
-    flaps: Mapping[LbAddress, Flaps] = field(default_factory=dict)
-    episodes: int = 0
-    lost: Mapping[LbAddress, float] = field(default_factory=dict)
-    """Seconds since each address was withdrawn for failing its health checks."""
-    kept_out: frozenset[LbAddress] = frozenset()
-    """The addresses that were withdrawn as unhealthy and need approval to be republished."""
-
-
-@dataclass(frozen=True, slots=True)
-class ConfigDigests:
-    """Digests of the configuration that the last DNS writer used."""
-
-    digest: str = ""
-    """The digest of the whole configuration; "" if no instance has written yet."""
-    prints: Mapping[str, bytes] = field(default_factory=dict)
-    """The digests of each load balancer, in the format of `dnslb.decide.changes.active_config`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Checkpoint:
-    """The controller's persistent state."""
-
-    owned: Mapping[RRsetKey, OwnedRRset] = field(default_factory=dict)
-    guard: GuardState = field(default_factory=GuardState)
-    precedent: ConfigDigests = field(default_factory=ConfigDigests)
-    places: Mapping[str, str] = field(default_factory=dict)
+    # What the controller has decided. Only `RecordDecisions` changes the first four.
+    owned: Mapping[RRsetKey, OwnedRRset] = {}
+    guard: GuardState = GuardState()
+    zone_locations: Mapping[str, str] = {}
     """By zone, a digest of the provider, server and owner id for which ``owned`` is valid.
 
-    Empty if an older release stored the state; ``owned`` then applies to the current provider.
+    If it is empty, the location is unknown, and ``owned`` applies to the current provider.
     """
-    found: DiscoveredTargets = field(default_factory=dict)
-    """The discovered endpoints, by discovery source."""
-    checks: AutoChecks = field(default_factory=dict)
-    """The auto-detected checks, by load balancer name."""
-    naming: HolderMap = field(default_factory=dict)
+    zone_holders: Mapping[str, ZoneHolder] = {}
     """For each zone, the provider whose names have no ``@provider`` suffix."""
+    released_addresses: Mapping[str, tuple[ReleasedAddress, ...]] = {}
+    """By released name, the withdrawn addresses that resolvers may still have cached."""
+    hold_reasons: Mapping[str, HoldReason] = {}
+    """Why withdrawals are held, by `HeldWithdrawals.episode`."""
+    emptied_names: Mapping[str, EmptiedName] = {}
+    """The names with ``when-all-down = "none"`` that have had our records, and have none now."""
+
+    # The configuration, and what completes it.
+    active_config: ConfigDigests = ConfigDigests()
+    """With Raft, the configuration under which DNS may be changed without approval."""
+    active_names: Mapping[str, ActiveName] = {}
+    """With a Lease, the names and ``[discover]`` tables that a leader has had in its file."""
+    auto_checks: Mapping[str, StoredAutoCheck] = {}
+    """The auto-detected checks, by load balancer name."""
+    address_owners: Mapping[str, AddressOwner] = {}
+    """The addresses in ``[servers]``, and those that left it and may still be served or cached."""
+    steered_names: Mapping[str, SteeredFacts] = {}
+    """The steered names that have been in service, and the TTLs that their drains wait for."""
+    replaced_instances: Mapping[str, ReplacedInstance] = {}
+    """The single instances that have handed their overrides to this cluster, by handover id."""
+
+    # What discovery has found.
+    discovered_endpoints: Mapping[str, tuple[Target, ...]] = {}
+    """The discovered endpoints, by discovery source."""
+    declarations: Mapping[str, Declarations] = {}
+    """The declarations of each name below a ``[discover]`` table."""
+    claims: Mapping[str, Declarations] = {}
+    """The declarations that wait for the end of a name's reservation."""
+    tombstones: Mapping[str, Tombstone] = {}
+    """The undeclared names of tables with ``delete-after``."""
+    reservations: Mapping[str, Reservation] = {}
+    """The recently undeclared names, which no other namespace may have yet."""
+    new_names: Mapping[str, NewName] = {}
+    """The declared names that had no address records before, and have never been healthy."""
+
+    # What alerts need across a restart.
+    incidents: tuple[Incident, ...] = ()
+    """The open incidents for which notifications were sent."""
+    failures: Mapping[str, StoredFailure] = {}
+    """The failed addresses that have stayed in DNS, by `failure_key`."""
+    unknown_names: Mapping[str, StoredTimer] = {}
+    """The names that have had no address of known health for some time."""
+    disputes: Mapping[str, StoredTimer] = {}
+    """The addresses that have had no majority since a down vote, by `failure_key`."""
+    lagging_rrsets: Mapping[str, StoredLag] = {}
+    """The RRsets with a withdrawal that a name server has not applied, by name and type."""
+    recoveries: Mapping[str, StoredTimer] = {}
+    """By name, the time since the first recovery from a total outage, during its grace period."""
+
+    def apply(self, change: StateChange) -> State:
+        return change.apply(self)
+
+    @property
+    def revision(self) -> int:
+        """The number of commands that have been stored."""
+        return self.commands[max(self.commands)].revision if self.commands else 0
+
+    @property
+    def history(self) -> tuple[CommandRecord, ...]:
+        """The most recent commands, oldest first."""
+        return tuple(self.commands[key] for key in sorted(self.commands))
+
+    @property
+    def discovered(self) -> Discovered:
+        return Discovered(
+            self.discovered_endpoints, self.declarations, self.claims, self.tombstones
+        )
+
+    @property
+    def operator(self) -> OperatorState:
+        """What operators have commanded, with the overrides as far as their coverage is stored."""
+        records = records_from_rows(self.overrides)
+        in_effect = overrides_in_effect(records)
+        return self.operator_with(in_effect, hidden_overrides(records, in_effect))
+
+    def operator_with(
+        self, in_effect: Mapping[OverrideKey, Override], hidden: tuple[Override, ...]
+    ) -> OperatorState:
+        """Return what operators have commanded, with these overrides."""
+        return OperatorState(
+            overrides=in_effect,
+            pauses=self.pauses,
+            approvals=self.approvals,
+            rejections=self.rejections,
+            deletions=self.deletions,
+            history=self.history,
+            hidden_overrides=hidden,
+        )
+
+
+TIMER_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets", "recoveries")
+"""The tables whose rows are a `StoredTimer`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,100 +181,68 @@ class RecordDecisions:
     """The RRsets that changed; None removes one that is no longer managed."""
     guard: GuardState
     """The complete guard state, which replaces the stored one."""
-    places: Mapping[str, str] = field(default_factory=dict)
-    """For each zone whose provider, server or owner id changed, the new digest of these (see
-    `Checkpoint.places`). "" removes the zone's entry.
-    """
-    naming: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
-    """For each zone where it changed, the provider whose names have no ``@provider`` suffix (see
-    `Checkpoint.naming`). None removes the zone's entry.
-    """
+    zone_locations: Mapping[str, str] = field(default_factory=dict)
+    """The rows of `State.zone_locations` that changed; "" removes one."""
+    zone_holders: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
+    """The rows of `State.zone_holders` that changed; None removes one."""
 
-    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        rrsets = dict(checkpoint.owned)
+    def apply(self, state: State) -> State:
+        rrsets = dict(state.owned)
         for key, rrset in self.owned.items():
             # Changed RRsets go to the end, so that all members of a cluster have the same order.
             rrsets.pop(key, None)
             if rrset is not None:
                 rrsets[key] = rrset
-        locations = checkpoint.places
-        if self.places:
-            locations = {z: digest for z, digest in {**locations, **self.places}.items() if digest}
-        naming = checkpoint.naming
-        if self.naming:
-            naming = {z: h for z, h in {**naming, **self.naming}.items() if h is not None}
-        return replace(checkpoint, owned=rrsets, guard=self.guard, places=locations, naming=naming)
+        return structs.replace(
+            state,
+            owned=rrsets,
+            guard=self.guard,
+            zone_locations=merge_rows(state.zone_locations, self.zone_locations),
+            zone_holders=merge_rows(state.zone_holders, self.zone_holders),
+        )
 
 
-@dataclass(frozen=True, slots=True)
-class ActivateConfig:
-    """A state change that sets the cluster's active configuration: the one under which DNS may be
-    changed without approval.
-    """
-
-    precedent: ConfigDigests
-
-    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        return replace(checkpoint, precedent=self.precedent)
+StateChange = RowChange[State] | RecordDecisions
 
 
-@dataclass(frozen=True, slots=True)
-class RecordIncidents:
-    """A state change that replaces the list of incidents for which notifications were sent."""
-
-    incidents: tuple[Incident, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class RecordDiscovered:
-    """A state change that sets the endpoints of discovery sources; None removes a source."""
-
-    found: Mapping[str, tuple[Target, ...] | None]
-
-    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        merged_targets = {**checkpoint.found, **self.found}
-        return replace(checkpoint, found={p: t for p, t in merged_targets.items() if t is not None})
+def merge_rows(
+    rows: Mapping[_Key, _Row], updates: Mapping[_Key, _Row | None]
+) -> Mapping[_Key, _Row]:
+    """Return ``rows`` with ``updates``, in which an empty value or None removes the row."""
+    if not updates:
+        return rows
+    return {key: row for key, row in {**rows, **updates}.items() if row}
 
 
-@dataclass(frozen=True, slots=True)
-class RecordAutoChecks:
-    """A state change that sets the auto-detected checks of names; None removes a name's entry."""
-
-    checks_by_lb: Mapping[str, StoredAutoCheck | None]
-
-    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        checks_by_lb = {**checkpoint.checks, **self.checks_by_lb}
-        return replace(checkpoint, checks={n: c for n, c in checks_by_lb.items() if c is not None})
-
-
-StateChange = (
-    OperatorChange
-    | RecordDecisions
-    | ActivateConfig
-    | RecordDiscovered
-    | RecordAutoChecks
-    | RecordIncidents
-    | RecordFacts
-)
+def update_rows(**updates_by_table: Mapping[str, Any]) -> RowChange[State]:
+    """Return the change that sets these rows of `State`; None removes a row."""
+    updated: dict[str, Any] = {}
+    removed = {}
+    for name, updates in updates_by_table.items():
+        updated[name] = {key: row for key, row in updates.items() if row is not None}
+        if keys := tuple(key for key, row in updates.items() if row is None):
+            removed[name] = keys
+    return RowChange(State(**updated), removed)
 
 
-@dataclass(frozen=True, slots=True)
-class StoredState:
-    """Everything that a state store persists."""
+def remove_rows(**keys_by_table: Iterable[str]) -> RowChange[State]:
+    """Return the change that removes these rows of `State`."""
+    return update_rows(**{name: dict.fromkeys(keys) for name, keys in keys_by_table.items()})
 
-    operator: OperatorState = field(default_factory=OperatorState)
-    checkpoint: Checkpoint = field(default_factory=Checkpoint)
-    incidents: tuple[Incident, ...] = ()
-    """The open incidents for which notifications were sent."""
-    facts: Facts = field(default_factory=Facts)
 
-    def apply(self, change: StateChange) -> StoredState:
-        if isinstance(
-            change, RecordDecisions | ActivateConfig | RecordDiscovered | RecordAutoChecks
-        ):
-            return replace(self, checkpoint=change.apply(self.checkpoint))
-        if isinstance(change, RecordIncidents):
-            return replace(self, incidents=change.incidents)
-        if isinstance(change, RecordFacts):
-            return replace(self, facts=change.apply(self.facts))
-        return replace(self, operator=change.apply(self.operator))
+def replace_fields(**values: Any) -> RowChange[State]:
+    """Return the change that replaces these fields of `State` in full."""
+    return RowChange(State(**values), replaced=tuple(values))
+
+
+def command_key(revision: int) -> str:
+    """Return the key of a row in `State.commands`. The keys sort by revision."""
+    return f"{revision:012}"
+
+
+def record_command(record: CommandRecord) -> RowChange[State]:
+    """Return the change that adds a command to the history, in place of the oldest if needed."""
+    rows: dict[str, CommandRecord | None] = {command_key(record.revision): record}
+    if record.revision > HISTORY_MAX:
+        rows[command_key(record.revision - HISTORY_MAX)] = None
+    return update_rows(commands=rows)

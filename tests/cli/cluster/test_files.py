@@ -19,7 +19,7 @@ from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import DnslbError
 from dnslb.model.election.lease import FencingToken
-from dnslb.model.operator_commands import Override, SetOverrides
+from dnslb.model.operator_commands import Override
 from dnslb.net.clock import Clock, wall_s
 from tests.cli.cluster.harness import (
     COMMON_CONFIG,
@@ -33,6 +33,7 @@ from tests.cli.cluster.harness import (
     run_failing_join,
     workdir,
 )
+from tests.state_changes import set_overrides
 
 __all__ = ["member_dir", "workdir"]
 
@@ -418,7 +419,7 @@ def set_up_single_instance_with_drain(workdir: Path) -> Path:
     (workdir / "there/dnslb.toml").write_text(f'state-dir = "{state_path.parent}"\n{COMMON_CONFIG}')
     (workdir / "there/keys").symlink_to(workdir / "keys")
     drain = Override("www.example.org", "http://10.0.0.81:80/", "drain", "disk", "kim", 1.0)
-    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
+    trio.run(StateFileStore(state_path, Clock()).propose, (set_overrides(drain),))
     return state_path
 
 

@@ -24,7 +24,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command, CommandKind, CommandReply
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 from dnslb.net.watchable import Watchable
@@ -158,7 +158,7 @@ class DeployRig:
     async def advice(self, address: str = WEB1) -> str:
         return (await fetch_stop_advice(self.operations))[address]["sentence"]
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+    async def propose(self, changes: tuple[StateChange, ...]) -> State:
         if self.store_error:
             raise StoreError(self.store_error)
         for change in changes:

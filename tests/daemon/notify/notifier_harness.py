@@ -22,7 +22,7 @@ from dnslb.daemon.notify.receiver_queue import (
 )
 from dnslb.errors import StoreError
 from dnslb.incidents.notification import Notification
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
 from tests.fake_clock import FakeClock
@@ -36,15 +36,15 @@ LEASE_ALERT_KEY = ("kubernetes", "dns/dnslb")
 
 class FakeStore:
     def __init__(self) -> None:
-        self.state = StoredState()
+        self.state = State()
         self.error: str | None = None
         self.delay_s = 0.0
 
-    async def read(self) -> StoredState:
+    async def read(self) -> State:
         await trio.lowlevel.checkpoint()
         return self.state
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+    async def propose(self, changes: tuple[StateChange, ...]) -> State:
         await trio.sleep(self.delay_s)
         if self.error is not None:
             raise StoreError(self.error)

@@ -54,4 +54,4 @@ async def test_report_outlasts_a_restart_and_is_sent_once(autojump_clock, is_cle
             await trio.sleep(GRACE_S)
         headlines += [message.headline.partition(" (")[0] for message in member.delivery_attempts]
     assert headlines == ([] if recovers else [f"failover: {A} is down after its drain"])
-    assert local_store.state.facts.ended_drains == {}
+    assert local_store.state.ended_drains == {}

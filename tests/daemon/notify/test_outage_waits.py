@@ -6,7 +6,9 @@ import pytest
 import trio
 
 from dnslb.incidents.hold_down import SAMPLE_S
-from dnslb.model.state.facts import Facts, OutageWait, RecordFacts
+from dnslb.model.state.stored_state import State
+from dnslb.model.state.table_rows import OutageWait
+from dnslb.model.state.tables import RowChange
 from dnslb.net.clock import next_tick
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
@@ -102,6 +104,6 @@ async def test_restarts_continue_a_running_wait(autojump_clock, uptime_s, is_cle
 async def test_clock_that_was_set_back_does_not_extend_a_stored_wait(autojump_clock):
     local_store = FakeStore()
     rows = {"all-down www": OutageWait(FakeClock().now().wall + 3600)}
-    await local_store.propose((RecordFacts(Facts(outage_waits=rows)),))
+    await local_store.propose((RowChange(State(outage_waits=rows)),))
     async with running_notifier(FakeStore(), local_store) as member:
         assert await seconds_until_page(member) == 10

@@ -38,7 +38,7 @@ async def test_replaced_record_outlasts_a_restart_even_without_a_table(
     await trio.sleep(WRITE.cached_s - 1)
     assert [record.until_wall for record in rig.watch.facts.get(WWW).replaced] == [until_wall]
     await trio.sleep(10)
-    assert rig.store.state.facts.steered_names == {}
+    assert rig.store.state.steered_names == {}
 
 
 @pytest.mark.slow
@@ -59,7 +59,7 @@ async def test_reported_ttl_counts_from_when_the_last_server_stops_serving_it(
     await rig.serve(Records((FRA_IP,), 100), 90)
     last_served_wall = rig.clock.now().wall
     await rig.serve(TO_POOL)
-    (record,) = rig.store.state.facts.steered_names[WWW].replaced
+    (record,) = rig.store.state.steered_names[WWW].replaced
     assert record.until_wall >= last_served_wall + 100
     assert rig.watch.views[WWW].address_ttl == 0
 
@@ -71,10 +71,10 @@ async def test_failed_save_is_reported_and_retried(
     with pytest.raises(CommandRefused, match="the disk is full"):
         await rig.watch.record_write(WRITE)
     await trio.sleep(10)
-    rig.watch.facts.use_stored(rig.store.state.facts)
+    rig.watch.facts.use_stored(rig.store.state)
     rig.store.is_full = False
     await trio.sleep(10)
-    assert rig.store.state.facts.steered_names[WWW].replaced
+    assert rig.store.state.steered_names[WWW].replaced
 
 
 async def test_only_the_leader_accepts_a_report(autojump_clock: MockClock, rig: WatchRig) -> None:

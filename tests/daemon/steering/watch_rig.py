@@ -18,8 +18,8 @@ from dnslb.daemon.steering.comparison import RecordComparer
 from dnslb.daemon.steering.fact_store import SteeredFactStore
 from dnslb.errors import ProviderTemporary, StoreError
 from dnslb.incidents.resolution import unresolved_reason
-from dnslb.model.state.facts import RecordFacts
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.stored_state import State, StateChange
+from dnslb.model.state.tables import RowChange
 from dnslb.model.steering import Pool, SteeredName
 from dnslb.net.watchable import Watchable
 from dnslb.providers.common.call_order import JobQueue
@@ -91,19 +91,19 @@ class LuaProvider:
 
 class FactsOnlyStore:
     def __init__(self) -> None:
-        self.state = StoredState()
+        self.state = State()
         self.is_full = False
         self.commit_count = 0
 
     async def run(self, publish_state: object) -> None:
         raise AssertionError("the rig loads the state itself")
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+    async def propose(self, changes: tuple[StateChange, ...]) -> State:
         if self.is_full:
             raise StoreError("the disk is full")
         (change,) = changes
-        assert isinstance(change, RecordFacts)
-        self.state = replace(self.state, facts=change.apply(self.state.facts))
+        assert isinstance(change, RowChange)
+        self.state = replace(self.state, facts=change.apply(self.state))
         self.commit_count += 1
         return self.state
 
@@ -146,7 +146,7 @@ class WatchRig:
             get_open_severities=lambda _: self.open_severities,
             on_change=lambda: None,
         )
-        self.watch.facts.use_stored(self.store.state.facts)
+        self.watch.facts.use_stored(self.store.state)
         self._nursery.start_soon(self._run_after_setup, self._cancel_scope)
 
     async def _run_after_setup(self, cancel_scope: trio.CancelScope) -> None:

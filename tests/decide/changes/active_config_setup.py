@@ -17,7 +17,7 @@ def sim_with_active_config(
     sim = ControllerSim(settings(*lbs, digest=digest, **options)).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.state.checkpoint.precedent.digest == digest
+    assert sim.state.active_config.digest == digest
     return sim
 
 

@@ -12,7 +12,8 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
-from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
+from dnslb.model.state.decision_rows import ConfigDigests
+from dnslb.model.state.stored_state import ActivateConfig
 from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
     IP_A,
@@ -76,7 +77,7 @@ def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None
     assert sim.alert_kinds() == ["leader-lacks-name"]
     assert sim.command("release", api_lb.name).ok
     assert sim.alert_kinds() == []
-    assert sim.state.checkpoint.precedent.digest == "old"
+    assert sim.state.active_config.digest == "old"
     assert sim.command("release", api_lb.name).ok, "a repeated release succeeds"
 
 
@@ -165,7 +166,7 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
     sim.feed(MemberConfigsCompared("new"))
     sim.wait(1)
     assert sim.dns(WWW) == (IP_A, IP_B, IP_D)
-    assert sim.state.checkpoint.precedent.digest == "new"
+    assert sim.state.active_config.digest == "new"
     sim.feed(MemberConfigsCompared(""))
     sim.wait(5)
     assert not sim.held_ids()
@@ -184,7 +185,7 @@ def test_new_leader_with_the_active_config_needs_no_activation() -> None:
         change
         for commit in sim.commits
         for change in commit.changes
-        if isinstance(change, ActivateConfig)
+        if "active_config" in getattr(change, "replaced", ())
     ]
     assert len(sim.commits) > commit_count
 
@@ -194,7 +195,7 @@ def test_single_instance_never_holds_a_config_change() -> None:
         sim_with_active_config(www_lb(IP_A, IP_B), digest=""), www_lb(IP_B, IP_C), digest=""
     )
     assert sim.dns(WWW) == (IP_B, IP_C)
-    assert sim.state.checkpoint.precedent == ConfigDigests()
+    assert sim.state.active_config == ConfigDigests()
 
 
 @pytest.mark.parametrize("voters_agree", [False, True])
@@ -231,7 +232,7 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     # After a success the patience is as short as at first.
     sim.commit_errors.append("the disk is full")
     reload(sim, www_lb(IP_A, IP_C), digest="newer", wait_s=1.5)
-    assert sim.state.checkpoint.precedent.digest == "newer"
+    assert sim.state.active_config.digest == "newer"
 
 
 @pytest.mark.parametrize("has_active_config", [True, False])
@@ -257,7 +258,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(has_active_config
     sim.activation_error = None
     sim.wait(100)
     assert sim.dns(WWW) == (IP_A,)
-    assert sim.state.checkpoint.precedent.digest == "new"
+    assert sim.state.active_config.digest == "new"
 
 
 def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease() -> None:
@@ -270,7 +271,7 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
     sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(30)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert sim.state.checkpoint.precedent.digest == "old"
+    assert sim.state.active_config.digest == "old"
 
 
 def test_pending_activation_completes_under_the_next_lease() -> None:
@@ -293,8 +294,8 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer, digest: str, wait_s: float = 
 def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
     sim = sim_with_active_config(www_lb(IP_A), make_balancer("api.example.org", IP_B))
     reload(sim, www_lb(IP_A), digest="newer")
-    assert sim.state.checkpoint.precedent.digest == "newer"
-    assert [*sim.state.checkpoint.precedent.prints] == [WWW]
+    assert sim.state.active_config.digest == "newer"
+    assert [*sim.state.active_config.by_name] == [WWW]
 
 
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
@@ -330,7 +331,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     sim.wait(5)
     assert sim.responses_by_ticket[7].ok
     assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(IP_A,)}
-    assert sim.state.checkpoint.precedent.digest == "newest"
+    assert sim.state.active_config.digest == "newest"
 
 
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
@@ -359,10 +360,10 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     assert sim.dns(changed_name) == (IP_A,)
     assert sim.dns("new.example.org") == (IP_D,)
-    assert sim.state.checkpoint.precedent.digest not in ("", "old", "new", "newer")
+    assert sim.state.active_config.digest not in ("", "old", "new", "newer")
     assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert sim.state.checkpoint.precedent.digest == "newer"
+    assert sim.state.active_config.digest == "newer"
 
 
 def test_approval_activates_the_config_of_one_name_only() -> None:
@@ -376,7 +377,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     assert response.ok
     assert response.sentence == f"approved the configuration of {WWW}"
     assert (sim.dns(WWW), sim.dns(other_name)) == ((IP_A,), (IP_A, IP_B))
-    assert sim.state.checkpoint.precedent.digest not in ("", "old", "new"), "no member has it"
+    assert sim.state.active_config.digest not in ("", "old", "new"), "no member has it"
     # A member with the old file needs approval to revert that.
     new_sim = start_next_leader(
         sim, www_lb(IP_A, IP_B), make_balancer(other_name, IP_A, IP_B), digest="old"
@@ -447,10 +448,7 @@ def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> N
     first_leader = sim_with_active_config(www_lb, api_lb)
     invalid_lb = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
     second_leader = start_next_leader(first_leader, invalid_lb, api_lb)
-    assert (
-        second_leader.state.checkpoint.precedent.prints
-        == first_leader.state.checkpoint.precedent.prints
-    )
+    assert second_leader.state.active_config.by_name == first_leader.state.active_config.by_name
     assert second_leader.dns(WWW) == (IP_A,)
     third_leader = start_next_leader(second_leader, www_lb, api_lb, digest="old")
     assert not third_leader.held_ids()

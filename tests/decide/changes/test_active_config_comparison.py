@@ -6,7 +6,7 @@ from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
 from dnslb.election.raft.storage import command_codec, state_machine
-from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
+from dnslb.model.state.stored_state import RecordDecisions, replace_fields
 from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
     IP_A,
@@ -124,13 +124,13 @@ def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
 
 def test_active_config_is_stored_and_replicated() -> None:
     sim = sim_with_active_config(www_lb(IP_A, IP_B))
-    active_config = sim.state.checkpoint.precedent
+    active_config = sim.state.active_config
     saved_state = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
-    change = ActivateConfig(active_config)
+    change = replace_fields(active_config=active_config)
     entry_bytes = command_codec.encode_cmd((change,), proposer="n1", now_wall=1.0)
     apply_result = state_machine.ReplicatedStateMachine().apply(1, entry_bytes)
-    assert apply_result.checkpoint.precedent == active_config
+    assert apply_result.active_config == active_config
     last_change = sim.commits[-1].changes[0]
     assert isinstance(last_change, RecordDecisions)
     assert last_change.apply(apply_result.checkpoint).precedent == active_config

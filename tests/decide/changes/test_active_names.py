@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.changes.active_names import ROLLOUT_S_MAX, ActiveNameTracker
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.stored_state import State
 from tests.decide.auto_check_servers import auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.state.discovery_setup import discover_addresses, discovering_balancer
@@ -73,7 +73,7 @@ def test_release_confirms_the_removal() -> None:
     assert sim.command("release", API).ok
     sim.wait(5)
     assert alerts(sim) == []
-    assert sim.state.facts.active_names.keys() == {WWW}
+    assert sim.state.active_names.keys() == {WWW}
 
 
 def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released() -> None:
@@ -90,14 +90,14 @@ def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released()
     assert stored.found
 
     sim = take_over(follower, leader)
-    assert sim.state.checkpoint.checks == stored.checks
-    assert sim.state.checkpoint.found == stored.found
+    assert sim.state.auto_checks == stored.checks
+    assert sim.state.discovered_endpoints == stored.found
 
     assert sim.command("release", API).ok
     assert sim.command("release", WWW).ok
     sim.wait(5)
-    assert not sim.state.checkpoint.checks
-    assert not sim.state.checkpoint.found
+    assert not sim.state.auto_checks
+    assert not sim.state.discovered_endpoints
 
 
 @pytest.mark.parametrize(("age_s", "alert"), [(0.0, LACKS_NAME), (ROLLOUT_S_MAX + 60, RELEASED)])
@@ -105,9 +105,9 @@ def test_restart_with_the_previous_names_counts_as_an_old_file_only_during_a_rol
     age_s: float, alert: tuple[str, str]
 ) -> None:
     leader = reload(start_leader(WWW), WWW, API)
-    rows = leader.state.facts.active_names
+    rows = leader.state.active_names
     aged_rows = {n: replace(row, since_wall=row.since_wall - age_s) for n, row in rows.items()}
-    leader.state = replace(leader.state, facts=Facts(active_names=aged_rows))
+    leader.state = replace(leader.state, facts=State(active_names=aged_rows))
     assert alerts(take_over(start_follower(leader, WWW), leader)) == [alert]
 
 
@@ -115,7 +115,7 @@ def test_name_that_a_rollout_removes_is_released() -> None:
     leader = start_leader(WWW, API)
     sim = take_over(start_follower(leader, WWW), leader)
     assert alerts(sim) == [RELEASED]
-    assert sim.state.facts.active_names.keys() == {WWW}
+    assert sim.state.active_names.keys() == {WWW}
 
 
 def test_name_that_a_reload_removes_is_released() -> None:
@@ -130,13 +130,13 @@ def test_names_are_stored_after_a_failed_commit() -> None:
     sim.commit_errors.append("the API server is slow")
     reload(sim, WWW, API)
     assert sim.dns(API) == ("192.0.2.1",)
-    assert sim.state.facts.active_names.keys() == {WWW, API}
+    assert sim.state.active_names.keys() == {WWW, API}
 
 
 def test_single_instance_stores_no_names() -> None:
     sim = ControllerSim(replace(file_with(WWW), has_replicas=False)).start()
     sim.vote_all("up")
-    assert sim.state.facts == Facts()
+    assert sim.state == State()
 
 
 def test_names_that_reloads_removed_are_forgotten_once_that_is_stored() -> None:
@@ -144,5 +144,5 @@ def test_names_that_reloads_removed_are_forgotten_once_that_is_stored() -> None:
     tracker = ActiveNameTracker()
     for name in (API, SHOP, WWW):
         tracker.configure(reload(sim, name).settings)
-        tracker.use_stored(sim.state.facts, sim.now)
+        tracker.use_stored(sim.state, sim.now)
     assert tracker._reloaded_rows.keys() == {SHOP}

@@ -10,7 +10,7 @@ from dnslb.decide.changes.record_diff import earlier_possible_values
 from dnslb.decide.events_and_actions import LeaseChanged, ZonesPossiblyChanged
 from dnslb.decide.status import explanations
 from dnslb.model.dns.records import Failure, RRsetKey
-from dnslb.model.state.stored_state import UNCONFIRMED_MAX, OwnedRRset
+from dnslb.model.state.decision_rows import UNCONFIRMED_MAX, OwnedRRset
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
@@ -340,7 +340,7 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_vote: s
     sim.wait(400)
     sim.feed(sim._write(first_plan))
     assert first_plan in sim.applied_plans
-    owned_rrset = sim.state.checkpoint.owned[RRsetKey(WWW, "A")]
+    owned_rrset = sim.state.owned[RRsetKey(WWW, "A")]
     assert owned_rrset.values == (IP_B, IP_C)
     assert (IP_C,) in owned_rrset.possible_values
 
@@ -364,14 +364,12 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
     for down_address in (IP_A, IP_B, IP_C) * 4:
         sim.vote_all({IP_A: "up", IP_B: "up", IP_C: "up"} | {down_address: "down"})
         sim.wait(30)
-    [owned_rrset] = sim.state.checkpoint.owned.values()
+    [owned_rrset] = sim.state.owned.values()
     assert len(owned_rrset.earlier) <= UNCONFIRMED_MAX
     sim.refuse_writes(None)
     sim.vote_all("up")
     sim.wait(400)
-    assert sim.state.checkpoint.owned[RRsetKey(WWW, "A")] == OwnedRRset(
-        "example.org", 60, (IP_A, IP_B, IP_C)
-    )
+    assert sim.state.owned[RRsetKey(WWW, "A")] == OwnedRRset("example.org", 60, (IP_A, IP_B, IP_C))
 
 
 def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:

@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.guard.withdrawal_guard import held_change_id
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, API, IP_A, IP_B = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
@@ -34,7 +34,7 @@ def upgraded_sim(
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")
     lbs = (make_balancer(name, IP_A, IP_B, ttl=TTL) for name in (WWW, API))
-    stored_state = StoredState(operator=OperatorState(dropped={change_id: rejection}))
+    stored_state = State(operator=OperatorState(dropped={change_id: rejection}))
     sim = ControllerSim(settings(*lbs, **options), state=stored_state)
     sim.publish(WWW, *published_addresses, ttl=ttl)
     sim.publish(API, IP_A, IP_B, ttl=3600)
@@ -54,7 +54,7 @@ def test_rejected_change_stays_rejected_until_it_is_approved(
     assert sim.records[WWW_KEY] == (ttl, published_addresses)
     assert sim.records[RRsetKey(API, "A")] == (TTL, (IP_A, IP_B)), "other names are adopted"
     assert sim.alert_kinds() == ["dropped"]
-    assert sim.command("approve", *sim.state.operator.dropped).ok
+    assert sim.command("approve", *sim.state.operator.rejections).ok
     assert sim.records[WWW_KEY] == (TTL, (IP_A, IP_B))
 
 
@@ -72,7 +72,7 @@ def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> Non
 def test_adopt_existing_applies_a_rejected_change(has_name: bool) -> None:
     sim = upgraded_sim(has_name, 3600, IP_A, IP_B, adopt_existing=True)
     assert sim.records[WWW_KEY] == (TTL, (IP_A, IP_B))
-    assert not sim.state.operator.dropped
+    assert not sim.state.operator.rejections
 
 
 def test_record_that_is_edited_to_match_is_adopted(has_name: bool) -> None:
@@ -82,4 +82,4 @@ def test_record_that_is_edited_to_match_is_adopted(has_name: bool) -> None:
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A,)
-    assert not sim.state.operator.dropped
+    assert not sim.state.operator.rejections

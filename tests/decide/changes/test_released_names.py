@@ -140,7 +140,7 @@ def test_a_released_name_can_be_forgotten() -> None:
     assert sim.command("release", OLD_NAME).ok
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
     assert not sim.status.released_names
-    assert not [key for key in sim.state.checkpoint.owned if key.name == OLD_NAME]
+    assert not [key for key in sim.state.owned if key.name == OLD_NAME]
 
 
 def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> None:

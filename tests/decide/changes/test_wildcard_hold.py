@@ -86,4 +86,4 @@ def test_emptied_name_recovers_without_approval_after_a_restart() -> None:
     sim.vote_all("up")
     sim.wait(30)
     assert sim.dns(SHOP) == (IPV4,)
-    assert sim.state.facts.emptied_names == {}
+    assert sim.state.emptied_names == {}

@@ -12,9 +12,10 @@ from msgspec import structs
 from dnslb.decide.events_and_actions import Action, Committed, Event, LeaseChanged, StateLoaded
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.facts import ActiveName
+from dnslb.model.state.decision_rows import Flaps, GuardState
 from dnslb.model.state.stored_failures import StoredTimer, failure_key
-from dnslb.model.state.stored_state import Flaps, GuardState, StoredState
+from dnslb.model.state.stored_state import State
+from dnslb.model.state.table_rows import ActiveName
 from dnslb.model.views.status import LoadBalancerView
 from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -51,8 +52,8 @@ def make_follower() -> ControllerSim:
     return follower
 
 
-def with_facts(state: StoredState, **tables: object) -> StoredState:
-    return replace(state, facts=structs.replace(state.facts, **tables))
+def with_facts(state: State, **tables: object) -> State:
+    return replace(state, facts=structs.replace(state, **tables))
 
 
 def test_changed_record_evaluates_only_its_name(evaluated: list[str]) -> None:
@@ -129,7 +130,7 @@ class RecordingLeader(ControllerSim):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.committed_states: list[StoredState] = []
+        self.committed_states: list[State] = []
 
     def _execute(self, intent: Action) -> Iterable[Event]:
         events = list(super()._execute(intent))

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import GuardSettings, Settings
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
@@ -113,7 +113,7 @@ def test_standby_that_an_external_edit_added_counts() -> None:
     assert sim.command("resume").ok
     sim.wait(5)
     assert sim.dns(NAMES[0]) == (IP_A, IP_B)
-    window = sim.state.checkpoint.guard.window
+    window = sim.state.guard.window
     assert window is not None
     assert window.withdrawn == {(NAMES[0], IP_C)}
 
@@ -262,7 +262,7 @@ def test_held_withdrawal_of_a_standby_is_judged_again_if_it_fails_during_a_resta
     sim.vote_all({IP_A: "up", IP_B: "down"})
     sim.wait(5)
     assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
-    assert sim.state.facts.hold_reasons == {}
+    assert sim.state.hold_reasons == {}
 
 
 @pytest.mark.parametrize("is_reason_stored", [True, False])
@@ -272,9 +272,9 @@ def test_restart_does_not_release_a_hold_whose_reason_is_unchanged(is_reason_sto
     sim.wait(70)
     held_ids = sim.held_ids()
     if not is_reason_stored:
-        sim.state = replace(sim.state, facts=Facts())
+        sim.state = replace(sim.state, facts=State())
     sim = restarted(sim)
     sim.vote_all({IP_A: "down", IP_B: "up"})
     sim.wait(5)
     assert sim.held_ids() == held_ids != []
-    assert len(sim.state.facts.hold_reasons) == 5
+    assert len(sim.state.hold_reasons) == 5

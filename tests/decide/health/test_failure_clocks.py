@@ -6,7 +6,6 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled, SettingsChanged
 from dnslb.decide.health.failure_clocks import address_states
-from dnslb.model.state.facts import RecordFacts
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
@@ -126,7 +125,7 @@ def test_down_after_adds_up_over_restarts():
     sim = restarted(sim)
     sim.vote_all({A: "down", B: "up"})
     sim.wait(6.5)
-    stored_down_s = sim.state.facts.failures[f"{WWW} {A}"].down_s
+    stored_down_s = sim.state.failures[f"{WWW} {A}"].down_s
     assert 12 <= stored_down_s <= 13
     sim = restarted(sim)
     sim.wait(30)
@@ -135,14 +134,14 @@ def test_down_after_adds_up_over_restarts():
     assert sim.status.loadbalancers[WWW].down_since == {A: pytest.approx(failed_wall)}
     assert_withdrawn_after(sim, 15 - stored_down_s)
     sim.wait(5)
-    assert sim.state.facts.failures == {}
+    assert sim.state.failures == {}
 
 
 def test_stored_clock_ends_with_a_recovery():
     sim = restarted(failing_sim(10.5))
     sim.commit_errors.append("disk full")
     sim.vote_all("up")
-    assert sim.state.facts.failures
+    assert sim.state.failures
     sim.vote_all({A: "down"})
     assert_withdrawn_after(sim, 15)
 

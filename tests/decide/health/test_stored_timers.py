@@ -45,7 +45,7 @@ def test_new_leader_keeps_a_failure_that_it_missed():
     take_over(sim)
     sim.wait(5)
     assert blocked_sentences(sim)[0].startswith(f"{A} was last seen down")
-    assert list(sim.state.facts.failures) == [f"{WWW} {A}"]
+    assert list(sim.state.failures) == [f"{WWW} {A}"]
 
 
 def test_new_leader_ends_a_failure_whose_recovery_it_saw():
@@ -58,7 +58,7 @@ def test_new_leader_ends_a_failure_whose_recovery_it_saw():
     dispute(sim)
     take_over(sim)
     sim.wait(10)
-    assert (blocked_sentences(sim), sim.state.facts.failures) == ([], {})
+    assert (blocked_sentences(sim), sim.state.failures) == ([], {})
 
 
 @pytest.mark.parametrize(
@@ -136,8 +136,8 @@ def test_timers_are_renewed_as_soon_as_a_lapsed_lease_is_regained():
     sim.wait(3)
     sim.commit_errors.append("the lease has expired")
     sim.wait(2)
-    assert sim.state.facts.failures[f"{WWW} {A}"].age_s < 3
+    assert sim.state.failures[f"{WWW} {A}"].age_s < 3
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease()))
     sim.wait(1)
-    assert sim.state.facts.failures[f"{WWW} {A}"].age_s >= 5
+    assert sim.state.failures[f"{WWW} {A}"].age_s >= 5

@@ -7,7 +7,7 @@ from dataclasses import replace
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
@@ -48,5 +48,5 @@ def restart(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
 
 def restart_after_older_leader(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     """Restart without the records, as after a release that knows only their copies has led."""
-    sim.state = replace(sim.state, facts=Facts())
+    sim.state = replace(sim.state, facts=State())
     return restart(sim, *lbs)

@@ -10,10 +10,11 @@ from dnslb.control.serializers import active_command_messages
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.operator_commands import CommandKind, Override
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.overrides.harness import with_sites
+from tests.state_changes import set_overrides
 
 IP_1, IP_2, IP_3 = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 LB_A, LB_B, LB_C = (make_balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
@@ -25,8 +26,8 @@ def vote_and_wait(sim: ControllerSim, *down_ips: str) -> ControllerSim:
     return sim
 
 
-def start_sim(*lbs: LoadBalancer, state: StoredState | None = None) -> ControllerSim:
-    return vote_and_wait(ControllerSim(settings(*lbs), state=state or StoredState()).start())
+def start_sim(*lbs: LoadBalancer, state: State | None = None) -> ControllerSim:
+    return vote_and_wait(ControllerSim(settings(*lbs), state=state or State()).start())
 
 
 def reload(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
@@ -75,7 +76,7 @@ def test_override_of_an_earlier_release_does_not_spread() -> None:
     old_override = Override(
         LB_A.name, LB_A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0
     )
-    sim = start_sim(LB_A, LB_B, state=StoredState().apply(SetOverrides((old_override,))))
+    sim = start_sim(LB_A, LB_B, state=State().apply(set_overrides(old_override)))
     assert (sim.dns(LB_A.name), sim.dns(LB_B.name)) == ((IP_1,), (IP_1, IP_2))
 
 
@@ -164,7 +165,7 @@ def test_clear_in_the_last_name_ends_the_override_for_later_names(
         assert sim.command(replacement, IP_2, lb=LB_A.name).ok
     assert "later" not in sim.command("clear", selector, lb=lb).sentence
     assert not sim.state.operator.overrides
-    assert not sim.state.facts.overrides
+    assert not sim.state.overrides
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
@@ -208,14 +209,14 @@ def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> 
     assert [(row["subject"], row["lb"]) for row in rows if row["kind"] == "drain"] == [(IP_2, None)]
     assert sim.command("clear", IP_2).ok
     assert not sim.state.operator.overrides
-    assert not sim.state.facts.overrides
+    assert not sim.state.overrides
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
 def test_command_is_stored_once_however_many_names_it_covers() -> None:
     sim = start_sim(LB_A, LB_B)
     sim.command("drain", IP_2)
-    (record,) = reload(sim, LB_A, LB_B, LB_C).state.facts.overrides.values()
+    (record,) = reload(sim, LB_A, LB_B, LB_C).state.overrides.values()
     assert (record.kind, record.selector, record.lb) == ("drain", IP_2, "")
     assert [coverage.is_inherited for coverage in record.covered] == [False, False, True]
 

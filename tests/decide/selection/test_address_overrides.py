@@ -20,10 +20,11 @@ from dnslb.model.balancers.loadbalancer import (
 )
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.operator_commands import CommandKind, Override
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.state_changes import set_overrides
 
 WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 OLD_URL, NEW_URL, TLS_URL = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
@@ -64,7 +65,7 @@ def vote_and_settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
 
 def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
     return vote_and_settle(
-        ControllerSim(settings(lb), state=StoredState().apply(SetOverrides(overrides))).start()
+        ControllerSim(settings(lb), state=State().apply(set_overrides(*overrides))).start()
     )
 
 
@@ -414,7 +415,7 @@ def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
     assert sim.command("drain", IP_2).ok
     reload(sim, www_lb(NEW_URL) if saw_change else initial_lb)
     force_override = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
-    sim.state = sim.state.apply(SetOverrides((force_override,)))
+    sim.state = sim.state.apply(set_overrides(force_override))
     for _ in range(2):
         sim = restart_controller(sim, www_lb(NEW_URL))
         assert sim.dns(WWW) == (IP_1, IP_2)

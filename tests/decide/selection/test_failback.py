@@ -164,4 +164,4 @@ def test_disabling_manual_failback_publishes_the_held_endpoint() -> None:
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert not sim.state.checkpoint.guard.kept_out
+    assert not sim.state.guard.kept_out

@@ -242,7 +242,7 @@ def test_detected_checks_share_a_commit_until_an_address_fails() -> None:
 
     report({first})
     report({first, second})
-    assert set(sim.state.checkpoint.checks) == {first}
+    assert set(sim.state.auto_checks) == {first}
     report({first, second}, closed=B)
     assert sim.dns(second) == (A,)
 
@@ -277,7 +277,7 @@ def test_restart_between_detection_checks_does_not_weaken_the_check(
     sim = first_start()
     report_first_server(sim, REFUSED_MESSAGE, "200", seconds=3)
     report_first_server(sim, https, http, seconds=35)
-    assert sim.state.checkpoint.checks[WWW].check.protocol == protocol
+    assert sim.state.auto_checks[WWW].check.protocol == protocol
 
 
 def test_wait_for_a_server_without_https_pages_nobody() -> None:
@@ -309,7 +309,7 @@ def report_without_http(sim: ControllerSim, vote_of_c: int) -> None:
 def test_https_is_detected_without_http_results_only_if_it_works_everywhere(vote_of_c: int) -> None:
     sim = first_start()
     report_without_http(sim, vote_of_c)
-    protocols = [stored.check.protocol for stored in sim.state.checkpoint.checks.values()]
+    protocols = [stored.check.protocol for stored in sim.state.auto_checks.values()]
     assert protocols == (["https"] if vote_of_c == UP else [])
 
 
@@ -317,6 +317,6 @@ def test_https_is_detected_again_after_a_failed_commit() -> None:
     sim = first_start()
     sim.commit_errors.append("the disk is full")
     report_without_http(sim, UP)
-    assert not sim.state.checkpoint.checks
+    assert not sim.state.auto_checks
     sim.wait(6, keep_fresh=False)
-    assert sim.state.checkpoint.checks[WWW].passed_addresses == (A, B, C)
+    assert sim.state.auto_checks[WWW].passed_addresses == (A, B, C)

@@ -54,7 +54,7 @@ def test_grace_period_does_not_restart(interruption, period_s):
         sim = interrupt(sim, interruption)
     assert_withdrawn_after(sim, GRACE_S - 10)
     sim.wait(5)
-    assert sim.state.facts.tables_in_use == ()
+    assert sim.state.tables_in_use == ()
 
 
 @pytest.mark.parametrize("interruption", ["removal", "restart"])

@@ -239,9 +239,9 @@ def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
 def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.feed(SettingsChanged(settings(discovering_balancer(IP_C, source="other.example"))))
-    assert not sim.state.checkpoint.found
+    assert not sim.state.discovered_endpoints
     discover_addresses(sim, IP_D)
-    assert not sim.state.checkpoint.found, "an answer that comes late"
+    assert not sim.state.discovered_endpoints, "an answer that comes late"
 
 
 def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> None:
@@ -274,11 +274,11 @@ def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     sim.wait(5)
     discover_addresses(sim, IP_B)
     sim.wait(5)
-    assert sim.state.checkpoint.guard.kept_out
+    assert sim.state.guard.kept_out
     sim.settings = settings(make_balancer(WWW, IP_B, failback="manual"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
-    assert not sim.state.checkpoint.guard.kept_out
+    assert not sim.state.guard.kept_out
 
 
 def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:

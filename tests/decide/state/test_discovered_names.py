@@ -84,7 +84,7 @@ def test_commit_that_failed_under_an_earlier_lease_delays_no_declaration():
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease()))
     sim.feed(EndpointsDiscovered(found))
-    assert sim.state.checkpoint.found == found
+    assert sim.state.discovered_endpoints == found
 
 
 def test_configured_name_wins_at_once():
@@ -125,12 +125,12 @@ def test_declarations_outlast_their_table_only_for_names_with_records():
     )
     sim.feed(SettingsChanged(settings(make_balancer("www.example.org", IP_C))))
     sim.wait(5)
-    assert list(sim.state.checkpoint.found) == [DECLARED + WEB_NAME]
+    assert list(sim.state.discovered_endpoints) == [DECLARED + WEB_NAME]
 
 
 def test_active_configuration_has_the_table_and_not_its_names():
     sim = two_cluster_sim(digest="ab")
-    assert list(sim.state.checkpoint.precedent.prints) == [f'discover."{DOMAIN}"']
+    assert list(sim.state.active_config.by_name) == [f'discover."{DOMAIN}"']
     declare_and_settle(sim, make_declaration(FRA_SOURCE, IP_C), name=f"api.{DOMAIN}")
     assert sim.dns(f"api.{DOMAIN}") == (IP_C,)
 

@@ -130,12 +130,13 @@ def test_rejection_survives_restart_and_leader_change(
     if storing_version == "0.3.0":
         operator_state = sim.state.operator
         rejections_by_id = {
-            i: replace(rejection, lb="", kind="") for i, rejection in operator_state.dropped.items()
+            i: replace(rejection, lb="", kind="")
+            for i, rejection in operator_state.rejections.items()
         }
         sim.state = replace(sim.state, operator=replace(operator_state, dropped=rejections_by_id))
-    old_rejections_by_id, old_addresses = sim.state.operator.dropped, sim.dns(WWW)
+    old_rejections_by_id, old_addresses = sim.state.operator.rejections, sim.dns(WWW)
     sim = change(sim, votes_by_ip)
-    assert (sim.state.operator.dropped, sim.dns(WWW)) == (old_rejections_by_id, old_addresses)
+    assert (sim.state.operator.rejections, sim.dns(WWW)) == (old_rejections_by_id, old_addresses)
     assert "dropped" in sim.alert_kinds()
     assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
     assert not [
@@ -155,14 +156,14 @@ def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
 def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Transition) -> None:
     sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
-    assert not change(sim, votes_by_ip).state.operator.dropped
+    assert not change(sim, votes_by_ip).state.operator.rejections
 
 
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
     sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
     sim.settings = settings(make_balancer(WWW, *ALL_IPS), make_balancer(API, "192.0.2.77"))
-    assert not restart(sim, votes_by_ip).state.operator.dropped
+    assert not restart(sim, votes_by_ip).state.operator.rejections
 
 
 def test_rejected_configuration_stays_rejected_while_another_member_leads() -> None:
@@ -208,7 +209,7 @@ def test_release_is_stored_before_it_is_acknowledged() -> None:
     assert 99 not in sim.responses_by_ticket
     sim.finish_commits()
     assert sim.responses_by_ticket[99].ok
-    assert RRsetKey(OLD_NAME, "A") not in sim.state.checkpoint.owned
+    assert RRsetKey(OLD_NAME, "A") not in sim.state.owned
     assert not sim.status.released_names
 
 
@@ -303,6 +304,6 @@ def test_rejection_for_a_removed_name_lapses_after_ten_minutes(held: HeldChangeS
     sim, _ = sim_with_rejected_change(held)
     sim.feed(SettingsChanged(settings()))
     sim.wait(590)
-    assert sim.state.operator.dropped
+    assert sim.state.operator.rejections
     sim.wait(20)
-    assert not sim.state.operator.dropped
+    assert not sim.state.operator.rejections

@@ -48,7 +48,7 @@ def reserved_sim(*, is_published=True):
 
 
 def reserved(sim):
-    return {name: row.namespace for name, row in sim.state.facts.reservations.items()}
+    return {name: row.namespace for name, row in sim.state.reservations.items()}
 
 
 def test_admission_learns_of_the_removal_and_the_reservation_together():

@@ -10,7 +10,7 @@ from dnslb.control.client_impact import client_impact
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
     DOMAIN,
@@ -94,7 +94,7 @@ def test_unknown_health_of_a_new_name_does_not_page():
 def test_name_that_has_worked_pages_also_after_a_restart(when_all_down, with_lease):
     sim = declare(make_sim(when_all_down).start(), "down")
     check(sim, "up", 15)
-    assert not sim.state.facts.new_names
+    assert not sim.state.new_names
     check(sim, "down", 5)
     assert is_paging(sim)
     sim = restart(sim, with_lease=with_lease)
@@ -133,10 +133,10 @@ def test_name_published_without_passing_stays_new_when_recreated(is_written, res
 def test_mark_of_a_released_name_is_removed_with_the_next_discovery_result():
     sim = declare(make_sim("all").start(), "down")
     sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
-    assert list(sim.state.facts.new_names) == [WEB]
+    assert list(sim.state.new_names) == [WEB]
     assert sim.command("release", WEB).ok
     declare(sim, "down", [f"blog.{DOMAIN}"])
-    assert list(sim.state.facts.new_names) == [f"blog.{DOMAIN}"]
+    assert list(sim.state.new_names) == [f"blog.{DOMAIN}"]
 
 
 def test_name_that_had_records_before_pages():
@@ -144,12 +144,12 @@ def test_name_that_had_records_before_pages():
     sim.publish(WEB, IP_A)
     declare(sim.start(), "down")
     assert is_paging(sim)
-    assert not sim.state.facts.new_names
+    assert not sim.state.new_names
 
 
 def test_name_pages_once_an_older_release_has_dropped_its_mark():
     sim = declare(make_sim().start(), "down")
-    sim = restart(sim, state=replace(sim.state, facts=Facts()))
+    sim = restart(sim, state=replace(sim.state, facts=State()))
     check(sim, "down", 5)
     assert is_paging(sim)
 
@@ -166,9 +166,9 @@ def test_new_name_with_a_foreign_cname_is_a_warning(vote):
 
 def test_mark_is_removed_with_the_declaration():
     sim = declare(make_sim().start(), "down")
-    assert list(sim.state.facts.new_names) == [WEB]
+    assert list(sim.state.new_names) == [WEB]
     sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
-    assert not sim.state.facts.new_names
+    assert not sim.state.new_names
 
 
 def test_dry_run_knows_new_names_too():

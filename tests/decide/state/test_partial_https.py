@@ -54,7 +54,7 @@ def test_warning_outlasts_the_failover_and_a_restart(sim):
     [warning] = warnings_after(sim, REDIRECTS, ONLY_HTTP)
     assert warnings_after(sim, STOPPED, ONLY_HTTP) == [warning]
     assert sim.dns(WWW) == (IP_B,)
-    checks = sim.state.checkpoint.checks
+    checks = sim.state.auto_checks
     assert decode_auto_checks(encode_auto_checks(checks)) == checks
     successor = ControllerSim(sim.settings, state=sim.state, records=sim.records).start()
     assert warnings_after(successor, STOPPED, ONLY_HTTP) == [warning]

@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME, OTHER_NAME, REMOVED_NAME = "www.example.org", "www.example.net", "old.example.org"
@@ -22,9 +22,7 @@ NO_MARKER_CAPABILITIES = Capabilities(shared=True)
 OUR_TOKEN = FencingToken("owner", 1, 0, "another run")
 
 
-def sim_at_location(
-    location: str, state: StoredState, *names: str, **options: object
-) -> ControllerSim:
+def sim_at_location(location: str, state: State, *names: str, **options: object) -> ControllerSim:
     balancers = [make_balancer(name, *THREE_IPS) for name in names or (NAME,)]
     sim_settings = settings(*balancers, place=location, owner_id="owner", **options)
     return ControllerSim(sim_settings, zones=ZONES, state=state)
@@ -32,9 +30,9 @@ def sim_at_location(
 
 def state_published_at(
     location: str, *names: str, capabilities: Capabilities = MARKER_CAPABILITIES
-) -> StoredState:
+) -> State:
     """Return the stored state of an instance that had published everything there."""
-    sim = sim_at_location(location, StoredState(), *names, capabilities=capabilities).start()
+    sim = sim_at_location(location, State(), *names, capabilities=capabilities).start()
     vote_and_wait(sim)
     assert sim.dns(NAME) == THREE_IPS
     return sim.state
@@ -104,7 +102,7 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim.publish(OTHER_NAME, FOREIGN_IP)
     vote_and_wait(sim.start())
     assert (sim.dns(NAME), sim.dns(OTHER_NAME)) == ((FOREIGN_IP,), THREE_IPS)
-    assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b", "example.org@previous": "a"}
+    assert sim.state.zone_locations == {ALL_ZONES_KEY: "b", "example.org@previous": "a"}
 
 
 @pytest.mark.parametrize("capabilities", [NO_MARKER_CAPABILITIES, MARKER_CAPABILITIES])
@@ -166,7 +164,7 @@ def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     upgraded_sim.publish(NAME, *THREE_IPS)
     vote_and_wait(upgraded_sim.start())
     assert upgraded_sim.applied_plans == []
-    assert upgraded_sim.state.checkpoint.places == {ALL_ZONES_KEY: "a"}
+    assert upgraded_sim.state.zone_locations == {ALL_ZONES_KEY: "a"}
 
 
 @pytest.mark.parametrize("has_our_marker", [True, False])
@@ -218,10 +216,10 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
 def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
     addresses: tuple[str, ...],
 ) -> None:
-    old_sim = sim_at_location("a", StoredState(), capabilities=NO_MARKER_CAPABILITIES)
+    old_sim = sim_at_location("a", State(), capabilities=NO_MARKER_CAPABILITIES)
     old_sim.holds_writes = True
     vote_and_wait(old_sim.start())
-    (owned_rrset,) = old_sim.state.checkpoint.owned.values()
+    (owned_rrset,) = old_sim.state.owned.values()
     assert (owned_rrset.values, owned_rrset.intended) == ((), THREE_IPS)
     sim = sim_at_location("b", old_sim.state, capabilities=NO_MARKER_CAPABILITIES)
     sim.publish(NAME, *addresses)
@@ -280,7 +278,7 @@ def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
 
 
 def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
-    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES).start()
+    sim = sim_at_location("a", State(), capabilities=MARKER_CAPABILITIES).start()
     vote_and_wait(sim)
     sim.markers_by_zone.clear()
     sim.publish(NAME, FOREIGN_IP)
@@ -289,7 +287,7 @@ def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
     vote_and_wait(sim)
     assert (sim.dns(NAME), sim.markers_by_zone) == ((FOREIGN_IP,), {"example.org": sim.token})
     assert len(sim.held_ids()) == 1
-    assert not sim.state.checkpoint.owned.keys() & {RRsetKey(NAME, "A")}
+    assert not sim.state.owned.keys() & {RRsetKey(NAME, "A")}
 
 
 def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
@@ -303,10 +301,10 @@ def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     old_sim = sim_at_location(
-        "a", StoredState(), NAME, REMOVED_NAME, capabilities=MARKER_CAPABILITIES
+        "a", State(), NAME, REMOVED_NAME, capabilities=MARKER_CAPABILITIES
     ).start()
     vote_and_wait(old_sim)
-    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES)
+    sim = sim_at_location("a", State(), capabilities=MARKER_CAPABILITIES)
     sim.markers_by_zone, sim.listed_names_by_zone, sim.records = (
         old_sim.markers_by_zone,
         old_sim.listed_names_by_zone,
@@ -326,9 +324,9 @@ def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
-    old_sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES).start()
+    old_sim = sim_at_location("a", State(), capabilities=MARKER_CAPABILITIES).start()
     vote_and_wait(old_sim)
-    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES)
+    sim = sim_at_location("a", State(), capabilities=MARKER_CAPABILITIES)
     sim.markers_by_zone, sim.listed_names_by_zone = (
         old_sim.markers_by_zone,
         {"example.org": (NAME, "www.example.com")},

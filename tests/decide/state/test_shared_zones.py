@@ -230,7 +230,7 @@ def test_state_without_a_provider_name_is_assigned_by_provider_location(
 
 
 def test_unnamed_provider_stores_only_the_default_location() -> None:
-    assert start_sim(replace(EXTERNAL_PROVIDER, name="")).state.checkpoint.places == {
+    assert start_sim(replace(EXTERNAL_PROVIDER, name="")).state.zone_locations == {
         ALL_ZONES_KEY: EXTERNAL_PROVIDER.place
     }
 

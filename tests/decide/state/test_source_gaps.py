@@ -48,7 +48,7 @@ def test_name_that_no_readable_source_declares_can_be_released(gaps, delete, add
     sim.wait(3)
     assert sim.dns(WEB) == addresses
     assert not sim.status.loadbalancers
-    assert not sim.state.checkpoint.owned
+    assert not sim.state.owned
     assert sim.alert_kinds() == []
 
 

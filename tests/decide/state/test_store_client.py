@@ -8,8 +8,9 @@ from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import GuardSettings
-from dnslb.model.state.stored_state import OwnedRRset, StoredState
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
@@ -149,7 +150,7 @@ def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
 def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     """With thousands of zones each commit is slow, and competes with DNS writes for the CPU."""
     store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
-    store.load(StoredState(), 0.0, now, force=True)
+    store.load(State(), 0.0, now, force=True)
 
     def set_owned_address(address: str) -> None:
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (address,)))
@@ -157,7 +158,7 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     set_owned_address(A)
     (commit,) = store.propose_decisions((), now, is_urgent=False)
     now = now.advanced_by(1.0)
-    store.on_committed(commit.ticket, StoredState(), now)
+    store.on_committed(commit.ticket, State(), now)
     set_owned_address(B)
     assert store.propose_decisions((), now, is_urgent=False) == []
     deadline = store.next_due_mono(now)
@@ -168,13 +169,13 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
 
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
-    store.load(StoredState(), 0.0, now, force=True)
+    store.load(State(), 0.0, now, force=True)
     for address in (A, B):
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (address,)))
         commits = list(store.propose_decisions((), now))
         assert len(commits) == 1
         now = now.advanced_by(1.0)
-        store.on_committed(commits[0].ticket, StoredState(), now)
+        store.on_committed(commits[0].ticket, State(), now)
 
 
 def test_retry_of_a_failed_commit_stores_the_intent_before_the_write() -> None:
@@ -185,6 +186,6 @@ def test_retry_of_a_failed_commit_stores_the_intent_before_the_write() -> None:
     sim.holds_writes = True
     sim.commit_errors.append("the disk is full")
     sim.vote_all({B: "down"})
-    assert sim.state.checkpoint.owned[RRsetKey(WWW, "A")].intended is None
+    assert sim.state.owned[RRsetKey(WWW, "A")].intended is None
     sim.wait(10)
-    assert sim.state.checkpoint.owned[RRsetKey(WWW, "A")].intended == (A,)
+    assert sim.state.owned[RRsetKey(WWW, "A")].intended == (A,)

@@ -86,8 +86,8 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
     assert published_names(sim) == NAMES
     sim.wait(5)
     assert (published_names(sim), sim.alert_kinds()) == (NAMES[1:], [])
-    assert not [key for key in sim.state.checkpoint.found if WEB in key]
-    assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
+    assert not [key for key in sim.state.discovered_endpoints if WEB in key]
+    assert not [key for key in sim.state.owned if key.name == WEB]
 
 
 def test_name_stays_without_delete_after_and_if_that_is_set_later():
@@ -153,13 +153,13 @@ def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
     sim = restart_sim(sim)
     sim.wait(120)
     assert sim.alert_kinds() == []
-    assert not [key for key in sim.state.checkpoint.found if WEB in key]
-    assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
+    assert not [key for key in sim.state.discovered_endpoints if WEB in key]
+    assert not [key for key in sim.state.owned if key.name == WEB]
 
 
 def test_addresses_of_a_deleted_name_expire_although_a_released_name_stores_them():
     def storing_names():
-        return [key.name for key, rrset in sim.state.checkpoint.owned.items() if rrset.released]
+        return [key.name for key, rrset in sim.state.owned.items() if rrset.released]
 
     table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0)
     sim = start_sim(table, adopted_names=[WEB])
@@ -331,7 +331,7 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     assert sim.command("release", SHOP, delete=True).ok
     sim.wait(5)
     assert (published_names(sim), sim.alert_kinds()) == ([API, BLOG], [])
-    assert not sim.state.operator.dropped
+    assert not sim.state.operator.rejections
 
 
 def test_held_deletion_ends_when_the_names_return():

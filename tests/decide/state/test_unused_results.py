@@ -38,7 +38,7 @@ def start_successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSi
 
 
 def stored_keys(sim: ControllerSim) -> set[str]:
-    return {*sim.state.checkpoint.checks, *sim.state.checkpoint.found}
+    return {*sim.state.auto_checks, *sim.state.discovered_endpoints}
 
 
 @pytest.mark.parametrize("lbs", [(OTHER_LB,), (make_balancer(WWW, A), make_balancer(API, A))])

@@ -97,7 +97,7 @@ def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
     checkpoint = sim.state.checkpoint
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    raised_ttl_rrset = replace(sim.state.checkpoint.owned[key], ttl=3600, asked_ttl=60)
+    raised_ttl_rrset = replace(sim.state.owned[key], ttl=3600, asked_ttl=60)
     (change,) = changes_between(
         checkpoint, replace(checkpoint, owned={key: raised_ttl_rrset}), 0.0, ""
     )

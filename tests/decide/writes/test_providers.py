@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities, RRsetKey
 from dnslb.model.state.decision_settings import ProviderSettings
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, CORP_NAME = "www.example.org", "db.corp.example"
@@ -44,14 +44,14 @@ class MultiProviderSim(ControllerSim):
 
 
 def make_sim(
-    *providers: ProviderSettings, state: StoredState | None = None, hung_zones: tuple[str, ...] = ()
+    *providers: ProviderSettings, state: State | None = None, hung_zones: tuple[str, ...] = ()
 ) -> MultiProviderSim:
     lbs = [make_balancer(name, *TWO_IPS) for name in (WWW, CORP_NAME)]
     sim_settings = settings(
         *lbs, providers=providers or (PUBLIC_PROVIDER, INTERNAL_PROVIDER), owner_id="owner"
     )
     zones = ("example.org", "corp.example")
-    sim = MultiProviderSim(sim_settings, zones=zones, state=state or StoredState())
+    sim = MultiProviderSim(sim_settings, zones=zones, state=state or State())
     sim.hung_zones = hung_zones
     return sim
 
@@ -91,7 +91,7 @@ def test_record_ownership_at_each_provider_survives_a_restart() -> None:
     sim = make_sim()
     sim.start()
     state = vote_and_wait(sim).state
-    assert state.checkpoint.places.items() >= {ALL_ZONES_KEY: "p", "corp.example": "i"}.items()
+    assert state.zone_locations.items() >= {ALL_ZONES_KEY: "p", "corp.example": "i"}.items()
     restarted_sim = make_sim(state=state)
     restarted_sim.records = dict(sim.records)
     restarted_sim.markers_by_zone = dict(sim.markers_by_zone)
@@ -162,7 +162,7 @@ def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -
         SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, reassigned_provider)))
     )
     sim.finish_writes()
-    owned_by_key = sim.state.checkpoint.owned
+    owned_by_key = sim.state.owned
     assert (RRsetKey(WWW, "A") in owned_by_key, RRsetKey(CORP_NAME, "A") in owned_by_key) == (
         True,
         False,

@@ -38,7 +38,7 @@ def released_sim(*addresses):
 
 
 def owned_types(sim):
-    return sorted(key.rtype for key in sim.state.checkpoint.owned if key.name == WWW)
+    return sorted(key.rtype for key in sim.state.owned if key.name == WWW)
 
 
 @pytest.mark.parametrize("noticed", ["before its return", "after its return", "after a restart"])

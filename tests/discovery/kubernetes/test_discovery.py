@@ -76,7 +76,7 @@ class LeaderDiscoveryHarness:
 
     def _store_targets(self, targets_by_source: DiscoveredTargets) -> None:
         self.results.append(targets_by_source)
-        self.discovery.set_stored_targets(targets_by_source)
+        self.discovery.use_stored(targets_by_source)
 
     @property
     def targets(self) -> list[Target]:
@@ -287,7 +287,7 @@ async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
     async with running_leader(
         f"k8s://{kube_namespace.name}/ingresses/front", kube_namespace.kubeconfig([])
     ) as leader:
-        leader.discovery.set_stored_targets(
+        leader.discovery.use_stored(
             {f"k8s://{kube_namespace.name}/ingresses/front": (Target(IP_B),)}
         )
         await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert_text)

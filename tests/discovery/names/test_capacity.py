@@ -27,13 +27,8 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import (
-    Checkpoint,
-    GuardState,
-    OwnedRRset,
-    StoredState,
-    WithdrawalWindow,
-)
+from dnslb.model.state.decision_rows import GuardState, OwnedRRset, WithdrawalWindow
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import ReleasedRRset
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.etcd import codec as etcd_codec
@@ -128,10 +123,10 @@ def compressed_state_size(discovered_targets):
     window = WithdrawalWindow(
         1.0, {name: 2 for name, _ in withdrawal_ages}, frozenset(withdrawal_ages)
     )
-    checkpoint = Checkpoint(
+    checkpoint = State(
         owned_rrsets_by_key, GuardState(window, lost=withdrawal_ages), found=discovered_targets
     )
-    saved_state = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
+    saved_state = configmap_codec._with_rounded_ages(SavedState(State(checkpoint=checkpoint)))
     return len(configmap_codec._compress(saved_state))
 
 

@@ -46,7 +46,7 @@ def sim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ControllerS
 def held_ids(sim: ControllerSim) -> list[str]:
     """Return the ids of the changes that are neither approved nor rejected."""
     ids = (change.id for change in sim.status.changes if change.state == "held")
-    return [change_id for change_id in ids if change_id not in sim.status.operator.dropped]
+    return [change_id for change_id in ids if change_id not in sim.status.operator.rejections]
 
 
 @pytest.mark.slow

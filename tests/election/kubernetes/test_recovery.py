@@ -16,7 +16,7 @@ from dnslb.election.kubernetes.error_advice import advice_for_error
 from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, running_store, state_after
@@ -84,7 +84,7 @@ async def wait_until(condition: Callable[[], object]) -> None:
             await trio.sleep(0.01)
 
 
-async def state_after_restart(kube_namespace: KubeNamespace) -> StoredState:
+async def state_after_restart(kube_namespace: KubeNamespace) -> State:
     async with running_replica(kube_namespace, "restarted") as new_replica:
         return new_replica.published_states[0][0]
 

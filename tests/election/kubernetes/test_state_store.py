@@ -32,14 +32,8 @@ from dnslb.errors import (
 )
 from dnslb.model.balancers.limits import STATE_BYTES_MAX
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.facts import Facts
-from dnslb.model.state.stored_state import (
-    Flaps,
-    GuardState,
-    OwnedRRset,
-    RecordDecisions,
-    StoredState,
-)
+from dnslb.model.state.decision_rows import Flaps, GuardState, OwnedRRset
+from dnslb.model.state.stored_state import RecordDecisions, State
 from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,
@@ -146,7 +140,7 @@ async def test_own_writes_are_not_republished_to_the_holder(
         holder.api_client.calls.clear()
         await holder.store.propose((DRAIN,))
         await wait_until_tasks_blocked()
-        assert published_states == [(StoredState(), 0.0)]
+        assert published_states == [(State(), 0.0)]
         assert [c.verb for c in holder.api_client.calls] == ["update"]
 
 
@@ -458,18 +452,18 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     flaps_by_lb_address = {
         member: Flaps(3, None, rng.random() * 600) for member in decisions.guard.flaps
     }
-    withdrawal_ages = {member: rng.random() * 600 for member in decisions.guard.lost}
+    withdrawal_ages = {member: rng.random() * 600 for member in decisions.guard.withdrawal_ages}
     decisions = replace(
         decisions, guard=replace(decisions.guard, flaps=flaps_by_lb_address, lost=withdrawal_ages)
     )
-    data = encode_configmap(ClaimedState(SavedState(StoredState().apply(decisions)), None), "It")
+    data = encode_configmap(ClaimedState(SavedState(State().apply(decisions)), None), "It")
     configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
     decoded_checkpoint = decode_configmap(configmap, "It", NAMESPACE).saved_state.state.checkpoint
     assert decoded_checkpoint.owned == decisions.owned
     assert decoded_checkpoint.guard.window == decisions.guard.window
     assert len(decoded_checkpoint.guard.flaps) == 20_000
     assert all(
-        abs(decoded_checkpoint.guard.lost[member] - age_s) <= 0.5
+        abs(decoded_checkpoint.guard.withdrawal_ages[member] - age_s) <= 0.5
         for member, age_s in withdrawal_ages.items()
     )
 
@@ -479,7 +473,7 @@ def test_facts_that_do_not_fit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("dnslb.election.kubernetes.configmap_codec.STATE_BYTES_MAX", 4096)
     rng = random.Random(2)
     (row,) = FACTS.updated.active_names.values()
-    facts = Facts(active_names={rng.randbytes(20).hex(): row for _ in range(300)})
+    facts = State(active_names={rng.randbytes(20).hex(): row for _ in range(300)})
     saved_state = SavedState(replace(state_after(DRAIN), facts=facts))
     data = encode_configmap(ClaimedState(saved_state, None), "It")
     configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)

@@ -6,8 +6,9 @@ import pytest
 
 from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import ClusterReply
-from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.operator_commands import Pause
 from tests.election.raft.daemons import RaftDaemon
+from tests.state_changes import set_pause
 
 
 def suffrage_by_member(daemon: RaftDaemon) -> dict[str, str]:
@@ -27,4 +28,4 @@ async def expect_command_refused(daemon: RaftDaemon, *args: str) -> str:
 
 
 async def propose_pause(leader: RaftDaemon, scope: str) -> None:
-    await leader.member.store.propose((SetPause(Pause(scope, "why", "kim", 1.0)),))
+    await leader.member.store.propose((set_pause(Pause(scope, "why", "kim", 1.0)),))

@@ -29,6 +29,7 @@ from dnslb.election.raft.consensus.messages import (
     RequestVoteReply,
 )
 from dnslb.election.raft.consensus.proposals import ProposalResult
+from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
 
@@ -43,9 +44,11 @@ class RecordingStateMachine:
         self.applied_commands: list[bytes] = []
         self.failing_command: bytes | None = None
 
-    def apply(self, index: int, data: bytes) -> object:
+    can_save = True
+
+    def apply(self, index: int, version: int, data: bytes) -> object:
         if data == self.failing_command:
-            raise ValueError("choked")
+            raise CommandRefused("choked")
         self.applied_commands.append(data)
         return index
 

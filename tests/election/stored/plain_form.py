@@ -12,22 +12,18 @@ from collections.abc import Mapping
 from dataclasses import is_dataclass
 from typing import Any
 
-from dnslb.compat.address_override_encoding import decode_override
-from dnslb.compat.override_copies import reconcile
-from dnslb.election.state_codec import SavedState
-from dnslb.incidents.display import completed
-from dnslb.journal.codec.line_format import EndpointLine
-from dnslb.model.balancers.discovered_names import (
-    CLAIMED,
-    DECLARED,
-    UNDECLARED,
-    decode_declarations,
-)
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
-from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import TABLE_NAMES
-from dnslb.model.state.stored_state import Checkpoint, StoredState
+from msgspec import structs
 
+from dnslb.election.state_codec import SavedState
+from dnslb.journal.codec.line_format import EndpointLine
+from dnslb.model.balancers.discovered_names import Discovered
+from dnslb.model.override_records import records_from_rows
+from dnslb.model.state.stored_state import State
+
+_RECORDED_NAMES = {"withdrawal_ages": "lost", "by_name": "prints"}
+"""The names that the ``expected.json`` files have for today's fields."""
+_MIGRATION_MARKS = ("lbs_without_providers", "migrated_names")
+"""The fields in which the migration notes what the data lacks. They have their own tests."""
 Plain = dict[str, Any]
 
 
@@ -38,67 +34,47 @@ def describe(saved_state: SavedState, guard_reference_age_s: float = 0.0) -> Pla
     before ``guard_wall``. Those in the result refer to ``guard_wall``.
     """
     state = saved_state.state
-    operator = state.operator
-    checkpoint = state.checkpoint
-    owned = to_plain(checkpoint.owned)
-    released_addresses = [row for rrset in owned.values() for row in rrset.pop("released", ())]
+    tables = structs.asdict(state)
+    for name in ("zone_locations", "zone_holders", "discovered_endpoints"):
+        del tables[name]
     parts = {
         "epoch": saved_state.epoch,
         "clean_stop": saved_state.clean_stop,
         "saved_wall": saved_state.saved_wall,
         "guard_wall": saved_state.guard_wall,
         "runs": saved_state.runs,
-        **{name: state.facts.table(name) for name in TABLE_NAMES},
-        "overrides": _override_records(state),
-        "pauses": operator.pauses,
-        "approvals": operator.approvals,
-        "rejections": operator.dropped,
-        "deletions": operator.deletions,
-        "commands": operator.history,
-        "owned": owned,
-        "released_addresses": released_addresses,
-        "guard": _older(to_plain(checkpoint.guard), guard_reference_age_s),
-        "active_config": checkpoint.precedent,
-        "zones": _zones(checkpoint),
-        **describe_discovery(checkpoint.found),
-        "auto_checks": checkpoint.checks,
-        "incidents": [completed(incident) for incident in state.incidents],
+        **tables,
+        "overrides": records_from_rows(state.overrides),
+        "commands": state.history,
+        "released_addresses": [a for rows in state.released_addresses.values() for a in rows],
+        "guard": _older(to_plain(state.guard), guard_reference_age_s),
+        "zones": _zones(state),
+        **describe_discovery(state.discovered),
     }
     return {name: plain for name, part in parts.items() if (plain := to_plain(part))}
 
 
-def describe_discovery(targets_by_source: DiscoveredTargets) -> Plain:
+def describe_discovery(discovered: Discovered) -> Plain:
     """Return the discovered endpoints, and the declared, undeclared and claimed names."""
-    tables: Plain = {"discovered": {}, "declarations": {}, "tombstones": {}, "claims": {}}
-    for source, targets in targets_by_source.items():
-        name = source.partition("://")[2]
-        if source.startswith(DECLARED):
-            tables["declarations"][name] = decode_declarations(targets)
-        elif source.startswith(CLAIMED):
-            tables["claims"][name] = decode_declarations(targets)
-        elif source.startswith(UNDECLARED):
-            (row,) = targets
-            tables["tombstones"][name] = {"domain": row.name, "since_wall": int(row.path)}
-            if row.priority:
-                tables["tombstones"][name]["needs_approval"] = True
-        else:
-            tables["discovered"][source] = targets
-    return {name: to_plain(rows) for name, rows in tables.items() if rows}
+    tables = to_plain(discovered)
+    return {"discovered" if name == "endpoints" else name: rows for name, rows in tables.items()}
 
 
 def describe_override(line: EndpointLine) -> Plain:
     """Return the override of an endpoint in the journal."""
-    return to_plain(decode_override(line.override))
+    return to_plain(line.override)
 
 
 def to_plain(value: Any) -> Any:
     """Return the plain form of a table, a row or a field."""
-    if isinstance(value, Target) and value.cordoned_node:
-        return {**to_plain(value._replace(path="")), "cordoned_node": value.cordoned_node}
     if is_dataclass(value) or hasattr(value, "_fields") or hasattr(value, "__struct_fields__"):
         fields = inspect.signature(type(value)).parameters.values()
-        pairs = ((field, getattr(value, field.name)) for field in fields)
-        return {f.name: to_plain(v) for f, v in pairs if v or not _is_default(f, v)}
+        pairs = ((f, getattr(value, f.name)) for f in fields if f.name not in _MIGRATION_MARKS)
+        return {
+            _RECORDED_NAMES.get(field.name, field.name): to_plain(item)
+            for field, item in pairs
+            if item or not _is_default(field, item)
+        }
     if isinstance(value, Mapping):
         return {_to_key(key): to_plain(row) for key, row in value.items()}
     if isinstance(value, set | frozenset):
@@ -117,16 +93,9 @@ def _to_key(key: str | tuple[str, ...]) -> str:
     return key if isinstance(key, str) else " ".join(key)
 
 
-def _override_records(state: StoredState) -> list[object]:
-    """Return the records, oldest first; releases up to 0.5.0 stored only their copies."""
-    stored_records = tuple(row for _, row in sorted(state.facts.overrides.items()))
-    records = reconcile(stored_records, state.operator.overrides, Settings(), ())
-    return sorted(records, key=lambda record: record.created_wall)
-
-
-def _zones(checkpoint: Checkpoint) -> Plain:
-    zones: Plain = {zone: {"location": digest} for zone, digest in checkpoint.places.items()}
-    for zone, holder in checkpoint.naming.items():
+def _zones(state: State) -> Plain:
+    zones: Plain = {zone: {"location": digest} for zone, digest in state.zone_locations.items()}
+    for zone, holder in state.zone_holders.items():
         zones.setdefault(zone, {})["holder"] = holder
     return zones
 

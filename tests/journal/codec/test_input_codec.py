@@ -33,8 +33,9 @@ from dnslb.model.dns.records import (
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
-from dnslb.model.state.facts import ActiveName, Facts
-from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.state.decision_rows import GuardState, OwnedRRset
+from dnslb.model.state.stored_state import RecordDecisions, State
+from dnslb.model.state.table_rows import ActiveName
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import make_balancer, settings
 from tests.reasons import decode_reasons
@@ -76,8 +77,8 @@ EVENTS = (
     events_and_actions.LeaseChanged(Lease("us", TOKEN, clean_start=True, runs=frozenset({"r1.x"}))),
     events_and_actions.LeaseChanged(None),
     events_and_actions.LeaderChanged(7, 1.5),
-    events_and_actions.StateLoaded(StoredState(), 7.5),
-    events_and_actions.Committed(4, StoredState()),
+    events_and_actions.StateLoaded(State(), 7.5),
+    events_and_actions.Committed(4, State()),
     events_and_actions.CommitFailed(5, "the disk is full", uncertain=True),
     events_and_actions.ZoneLookupEnded(NAME, ZONE),
     events_and_actions.ZoneLookupEnded(NAME, None),
@@ -216,7 +217,7 @@ def test_facts_are_written_as_delta_and_read_back_complete() -> None:
     writer = EventEncoder()
     reader = EventDecoder(lambda zone, plan_id: PLAN)
     for names in (["first", "second"], ["second", "third"], ["second", "third"], []):
-        state = StoredState(facts=Facts(active_names=dict.fromkeys(names, ActiveName())))
+        state = State(facts=State(active_names=dict.fromkeys(names, ActiveName())))
         event = events_and_actions.StateLoaded(state, 0.0)
         (line,) = writer.encode_event(event, NOW)
         assert reader.decode(from_bytes(to_bytes(line))) == event
@@ -234,7 +235,7 @@ def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
             k: o for k, o in owned_rrsets_by_key.items() if k.name != f"w{i}.example.org"
         }
         owned_rrsets_by_key[RRSET_KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
-        state = StoredState().apply(RecordDecisions(owned_rrsets_by_key, GuardState()))
+        state = State().apply(RecordDecisions(owned_rrsets_by_key, GuardState()))
         (line,) = writer.encode_event(events_and_actions.StateLoaded(state, 0.0), NOW)
         line_lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(

@@ -193,7 +193,7 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
     await harness.vote(A, "down")
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_B: (True,)}
     assert harness.sim.status.zones[ZONE].proxied_lbs == {WWW}
-    assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
+    assert [record.proxied for record in harness.sim.state.owned.values()] == [True]
 
 
 @pytest.mark.slow

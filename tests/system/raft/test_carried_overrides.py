@@ -13,10 +13,11 @@ import trio
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.model.election.lease import FencingToken
-from dnslb.model.operator_commands import OperatorState, Override, Pause, SetOverrides, SetPause
+from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.net.clock import Clock, wall_s
 from dnslb.providers.common.marker import format_marker
+from tests.state_changes import set_overrides, set_pause
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
@@ -34,7 +35,7 @@ def test_overrides_move_to_the_cluster_before_its_first_write(
     state_path = tmp_path / STATE_FILE_NAME
     drain = Override(WWW, "192.0.2.2", "drain", "disk", "kim", wall_s(), wall_s() + 3600)
     pause = Pause(f"other.{ZONE}", "dns work", "kim", wall_s())
-    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)), SetPause(pause)))
+    trio.run(StateFileStore(state_path, Clock()).propose, (set_overrides(drain), set_pause(pause)))
     marker = FencingToken("tests", int(wall_s()) + 100, 0, "single")
     dns_setup.set_marker(format_marker(marker))
     dns_setup.set_values(WWW, "192.0.2.1")
@@ -74,7 +75,7 @@ def test_new_cluster_without_markers_waits_for_the_overrides(
     cluster = make_cluster(provider_toml=provider_toml, endpoints=3, size=2)
     state_path = tmp_path / STATE_FILE_NAME
     drain = Override(WWW, "192.0.2.2", "drain", "disk", "kim", wall_s())
-    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
+    trio.run(StateFileStore(state_path, Clock()).propose, (set_overrides(drain),))
     raft_dir = tmp_path / "former-single-instance"
     raft_dir.mkdir(mode=0o700)
     os.mkfifo(raft_dir / HANDOVER_FILE_NAME)

@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from dnslb.daemon.commands.routes.affected_records import values_in_use
-from dnslb.daemon.facts_table import FactsTable
-from dnslb.model.state.facts import AddressOwner, Facts
+from dnslb.daemon.stored_table import StoredTable
+from dnslb.model.state.stored_state import State
+from dnslb.model.state.table_rows import AddressOwner
 from dnslb.model.views.status import Status
 from dnslb.net.watchable import Watchable
 from dnslb.ports import StateStore
@@ -25,12 +26,13 @@ PRUNE_INTERVAL_S = 60.0
 
 
 class AddressOwners:
-    """The table `Facts.address_owners`. A change applies at once; the leader's `run` saves it."""
+    """The table `State.address_owners`. A change applies at once; the leader's `run` saves it."""
 
     def __init__(self, configured: Mapping[str, str]) -> None:
         self.configured = configured
         """The server of each address in ``[servers]``, even if no load balancer lists it."""
-        self._table = FactsTable[AddressOwner](
+        self._table = StoredTable[AddressOwner](
+            State,
             "address_owners",
             partial(log.warning, "cannot store the servers' addresses; retrying: %s"),
         )
@@ -50,12 +52,12 @@ class AddressOwners:
         self._set_last(_updated(self.last, configured))
         self.request_save()
 
-    def use_stored(self, facts: Facts) -> None:
+    def use_stored(self, state: State) -> None:
         """Adopt a state from the store, and keep the owners that have not been saved yet."""
-        if facts.address_owners == self._table.stored_rows:
+        if state.address_owners == self._table.stored_rows:
             return
         unsaved = {a: server for a, server in self.last.items() if a not in self._table.stored_rows}
-        self._table.load(facts)
+        self._table.load(state)
         stored = {address: row.server for address, row in self._table.stored_rows.items()}
         self._set_last(unsaved | _updated(stored, self.configured))
         self.request_save()

@@ -29,6 +29,8 @@ class LogCompactor:
 
     def is_due(self) -> bool:
         """Return whether enough entries or bytes were applied since the last snapshot."""
+        if not self._context.state_machine.can_save:
+            return False
         log = self._log
         settings = self._context.settings
         snapshot = log.snapshot

@@ -16,8 +16,15 @@ from dnslb.model.current_time import Now
 class StateMachine(Protocol):
     """The replicated state machine. It must be deterministic: no clock and no randomness."""
 
-    def apply(self, index: int, data: bytes) -> object:
-        """Apply a committed command. The return value or exception is the proposal's result."""
+    @property
+    def can_save(self) -> bool:
+        """Whether a snapshot may be taken now."""
+
+    def apply(self, index: int, version: int, data: bytes) -> object:
+        """Apply a committed command. The return value or `CommandRefused` is the proposal's result.
+
+        Any other exception stops the member.
+        """
 
     def save(self) -> Callable[[], bytes]:
         """Capture the current state, and return a function that encodes it later in any thread."""

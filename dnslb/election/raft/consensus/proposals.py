@@ -27,7 +27,7 @@ class ProposalResult:
     snapshot overwrote that part of the log, so the command may or may not have been applied.
     """
     result: object = None
-    """The value that the state machine returned, or the exception that it raised."""
+    """The value that the state machine returned, or the `CommandRefused` that it raised."""
 
 
 class ProposalTracker:
@@ -75,9 +75,10 @@ class ProposalTracker:
             self.results.append(ProposalResult(ticket, entry.position, "replaced"))
 
     def _apply_entry(self, entry: RaftEntry) -> object:
-        """Apply a command to the state machine, and return its result or exception.
+        """Apply a command to the state machine, and return its result or its refusal.
 
-        An exception does not stop the log, because every member raises the same one.
+        A refusal does not stop the log, because every member refuses alike. Any other error does,
+        since the entry would otherwise be lost.
         """
         limit = self._context.settings.command_version
         version = entry.command[1] if len(entry.command) > 1 else 0
@@ -88,9 +89,9 @@ class ProposalTracker:
                 "this member."
             )
         try:
-            return self._context.state_machine.apply(entry.position, entry.command[2:])
-        except Exception as error:  # noqa: BLE001 (whatever it is, it may not stop the log)
-            return error
+            return self._context.state_machine.apply(entry.position, version, entry.command[2:])
+        except CommandRefused as refusal:
+            return refusal
 
     def complete_overwritten(self, index: int) -> None:
         """Complete the proposals whose entries the leader's snapshot has replaced."""

@@ -16,25 +16,17 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace as with_
 
-from dnslb.compat.stored_state import (
-    StoredFlaps,
-    decode_flaps,
-    decode_places,
-    encode_destinations_and_holders,
-    encode_flaps,
-)
-from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
+from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY, ZoneHolder
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import (
-    Checkpoint,
+from dnslb.model.state.decision_rows import (
     Flaps,
     GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
-    RecordDecisions,
     WithdrawalWindow,
 )
+from dnslb.model.state.stored_state import RecordDecisions, State
 
 AGE_TOLERANCE_S = 0.5
 """When two versions of the state are compared, ages that differ by at most this many seconds count
@@ -53,6 +45,7 @@ key.
 """
 _SAMPLE_SIZE = 200
 _Value = TypeVar("_Value")
+_FlapRow = tuple[int, float | None, float, int]
 
 
 class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -79,24 +72,25 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     base: dict[str, int] = {}
     withdrawn: dict[LbAddress, None] = {}
     held: dict[RRsetKey, HeldWithdrawals | None] = {}
-    flaps: dict[LbAddress, tuple[int, float | None, float] | None] = {}
-    """The changed flap histories, as tuples in the field order of `StoredFlaps`."""
-    lost: dict[LbAddress, float | None] = {}
+    flaps: dict[LbAddress, _FlapRow | None] = {}
+    """The changed flap histories, as tuples in the field order of `Flaps`."""
+    withdrawal_ages: dict[LbAddress, float | None] = {}
     owned: dict[RRsetKey, OwnedRRset | None] = {}
-    places: dict[str, str] = {}
+    zone_holders: dict[str, ZoneHolder | None] = {}
+    zone_locations: dict[str, str] = {}
     kept_out: dict[LbAddress, bool] = {}
     """Changes to the set of withdrawn endpoints that need approval to be republished.
 
     True adds an endpoint to the set, and False removes it.
     """
 
-    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        """Return ``checkpoint`` with this step applied.
+    def apply(self, state: State) -> State:
+        """Return ``state`` with this step applied.
 
         The ages in the result are measured at the diff's fixed reference time (the anchor), not at
         the present.
         """
-        old_guard = checkpoint.guard
+        old_guard = state.guard
         past_s = self.anchor_age_s
         held_updates_by_key = {
             key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
@@ -105,16 +99,20 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         kept_out_members = old_guard.kept_out.difference(self.kept_out).union(
             member for member, is_kept in self.kept_out.items() if is_kept
         )
-        loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
+        loss_ages = {
+            m: None if age_s is None else age_s - past_s
+            for m, age_s in self.withdrawal_ages.items()
+        }
         guard = GuardState(
             self._updated_window(old_guard.window),
             _apply_changes(old_guard.held, held_updates_by_key),
             _apply_changes(old_guard.flaps, flaps_by_member),
             self.episodes,
-            _apply_changes(old_guard.lost, loss_ages),
+            _apply_changes(old_guard.withdrawal_ages, loss_ages),
             kept_out_members,
         )
-        return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
+        decisions = RecordDecisions(self.owned, guard, self.zone_locations, self.zone_holders)
+        return decisions.apply(state)
 
     def _updated_window(self, window: WithdrawalWindow | None) -> WithdrawalWindow | None:
         if self.window_age_s is None:
@@ -143,7 +141,17 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             step = with_(self, since_wall=now_wall, anew=False)
 
 
-_MAPPING_FIELDS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
+_MAPPING_FIELDS = (
+    "base",
+    "withdrawn",
+    "held",
+    "flaps",
+    "withdrawal_ages",
+    "owned",
+    "zone_holders",
+    "zone_locations",
+    "kept_out",
+)
 
 
 def diff_decisions(record: RecordDecisions, old: GuardState, *, since_wall: float) -> DecisionStep:
@@ -161,9 +169,12 @@ def diff_decisions(record: RecordDecisions, old: GuardState, *, since_wall: floa
         new_guard.episodes,
         held=_diff_mappings(old.held, new_guard.held, partial(_is_same_hold, shift_s)),
         flaps={member: _flaps_to_row(history) for member, history in flaps.items()},
-        lost=_diff_mappings(old.lost, new_guard.lost, partial(_has_aged_by, shift_s)),
+        withdrawal_ages=_diff_mappings(
+            old.withdrawal_ages, new_guard.withdrawal_ages, partial(_has_aged_by, shift_s)
+        ),
         owned=dict(record.owned),
-        places=_order_zone_locations(encode_destinations_and_holders(record.places, record.naming)),
+        zone_holders=dict(record.zone_holders),
+        zone_locations=_order_zone_locations(record.zone_locations),
         kept_out=dict.fromkeys(old.kept_out - new_guard.kept_out, False)
         | dict.fromkeys(new_guard.kept_out - old.kept_out, True),
     )
@@ -198,9 +209,9 @@ def _anchor_age_s(old_guard: GuardState, new_guard: GuardState) -> float:
     they are proposed. If the two states have no ages in common, the result is 0.
     """
     age_increases = [
-        new_guard.lost[member] - age_s
-        for member, age_s in islice(old_guard.lost.items(), _SAMPLE_SIZE)
-        if member in new_guard.lost
+        new_guard.withdrawal_ages[member] - age_s
+        for member, age_s in islice(old_guard.withdrawal_ages.items(), _SAMPLE_SIZE)
+        if member in new_guard.withdrawal_ages
     ]
     age_increases += [
         new_guard.flaps[member].changed_age_s - flaps.changed_age_s
@@ -241,17 +252,17 @@ def _has_aged_by(by_s: float, old_age_s: float | None, new_age_s: float | None) 
     return -AGE_TOLERANCE_S <= old_age_s + by_s - new_age_s <= AGE_TOLERANCE_S
 
 
-def _flaps_to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
+def _flaps_to_row(flaps: Flaps | None) -> _FlapRow | None:
     if flaps is None:
         return None
-    return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s
+    return flaps.count, flaps.returned_age_s, flaps.changed_age_s, flaps.failures
 
 
-def _from_row(row: tuple[int, float | None, float], anchor_age_s: float) -> Flaps:
+def _from_row(row: _FlapRow, anchor_age_s: float) -> Flaps:
     """Decode a flap history, with its ages measured at the anchor."""
-    count, returned_age_s, changed_age_s = row
+    count, returned_age_s, changed_age_s, failures = row
     returned_age_s = None if returned_age_s is None else returned_age_s - anchor_age_s
-    return decode_flaps(StoredFlaps(count, returned_age_s, changed_age_s - anchor_age_s))
+    return Flaps(count, returned_age_s, changed_age_s - anchor_age_s, failures)
 
 
 def _is_same_hold(shift_s: float, old_hold: HeldWithdrawals, new_hold: HeldWithdrawals) -> bool:

@@ -59,7 +59,7 @@ async def test_next_leader_knows_the_last_owner_also_after_a_rename(
     autojump_clock: MockClock, name: str
 ) -> None:
     async with leader(WWW, MAIL) as first:
-        assert first.sim.state.facts.address_owners.keys() == SERVERS.keys()
+        assert first.sim.state.address_owners.keys() == SERVERS.keys()
     async with leader(WWW, REDUCED_MAIL, servers=WITHOUT_MAIL1 | {WEB1: name}, after=first) as rig:
         assert STILL_CACHED in (await rig.run("drain", name)).sentences[-1]
 
@@ -70,9 +70,9 @@ async def test_last_owner_is_stored_for_as_long_as_the_address_may_be_cached(
     async with leader(site("mail", MAIL1, MAIL2)) as rig:
         rig.load(site("mail", MAIL2), servers=WITHOUT_MAIL1)
         await trio.sleep(500)
-        assert MAIL1 in rig.sim.state.facts.address_owners
+        assert MAIL1 in rig.sim.state.address_owners
         await trio.sleep(250)
-        assert rig.sim.state.facts.address_owners.keys() == WITHOUT_MAIL1.keys()
+        assert rig.sim.state.address_owners.keys() == WITHOUT_MAIL1.keys()
 
 
 async def test_owners_are_saved_when_the_store_recovers(autojump_clock: MockClock) -> None:
@@ -82,7 +82,7 @@ async def test_owners_are_saved_when_the_store_recovers(autojump_clock: MockCloc
         await trio.sleep(1)
         rig.store_error = ""
         await trio.sleep(10)
-        assert rig.sim.state.facts.address_owners[MAIL1].server == "web1"
+        assert rig.sim.state.address_owners[MAIL1].server == "web1"
 
 
 async def test_released_name_with_another_address_of_the_server_fails_the_wait(
@@ -216,4 +216,4 @@ async def test_last_owner_is_kept_while_names_await_evaluation(autojump_clock: M
         rig.has_views = False
         rig.load(site("mail", MAIL2), servers=WITHOUT_MAIL1)
         await trio.sleep(750)
-        assert MAIL1 in rig.sim.state.facts.address_owners
+        assert MAIL1 in rig.sim.state.address_owners

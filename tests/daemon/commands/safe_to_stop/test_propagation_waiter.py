@@ -24,10 +24,10 @@ from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCom
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import OldTtl, RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.state.stored_state import OwnedRRset, StoredState
+from dnslb.model.state.stored_state import State
 from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.model.views.status import ReleasedRRset, Status
 from dnslb.net.watchable import Watchable
@@ -186,7 +186,7 @@ class WaitRig:
 
     def replace_single_instance(self, owned: dict[RRsetKey, OwnedRRset]) -> ReplacedInstance:
         instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
-        self._operations.observe_state(StoredState(facts=Facts(replaced_instances={"1": instance})))
+        self._operations.observe_state(State(facts=State(replaced_instances={"1": instance})))
         return instance
 
     def steer(self, answer: Answer, watched_ttl: int = 0) -> None:

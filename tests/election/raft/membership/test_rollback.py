@@ -11,10 +11,11 @@ import trio.testing
 from dnslb.election.raft.consensus.log import RaftConfiguration
 from dnslb.election.raft.membership import admin
 from dnslb.errors import CommandRefused
-from dnslb.model.operator_commands import Pause, SetPause
-from dnslb.model.state.stored_state import StoredState
+from dnslb.model.operator_commands import Pause
+from dnslb.model.state.stored_state import State
 from tests.election.raft.commands import expect_command_refused, suffrage_by_member
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
+from tests.state_changes import set_pause
 
 Clock = trio.testing.MockClock
 
@@ -129,9 +130,9 @@ async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
         assert daemon_a.quiesce_log == [f"rest {old_lease.term}", f"resume {old_lease.term}"]
         assert daemon_a.lease is not None
         assert daemon_a.lease.token == old_lease.token
-        pause = SetPause(Pause("", "why", "eve", 1.0))
+        pause = set_pause(Pause("", "why", "eve", 1.0))
         state = await daemon_a.member.store.propose((pause,))
-        assert isinstance(state, StoredState)
+        assert isinstance(state, State)
 
 
 @pytest.mark.slow

@@ -8,7 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
+from dnslb.model.state.decision_rows import ConfigDigests
+from dnslb.model.state.stored_state import replace_fields
 from dnslb.model.views.status import Severity
 from tests.election.raft.daemons import raft_cluster
 
@@ -53,7 +54,7 @@ async def test_transfer_prefers_a_working_member_with_the_active_configuration(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name, daemon in cluster.daemons_by_name.items():
             daemon.member.announce_config_digest("old" if name == outdated_id else "new")
-        await daemon_a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
+        await daemon_a.member.store.propose((replace_fields(active_config=ConfigDigests("new")),))
         if is_impaired:
             alerts = cluster.daemons_by_name[current_id].member.own_alerts
             alerts.put("warning", "provider-unreachable", current_id, "", "")

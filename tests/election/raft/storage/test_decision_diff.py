@@ -15,16 +15,16 @@ from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.decision_settings import GuardSettings
-from dnslb.model.state.stored_state import (
+from dnslb.model.state.decision_rows import (
     Flaps,
     GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
-    RecordDecisions,
     WithdrawalWindow,
 )
+from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.state.stored_state import RecordDecisions
 from tests.decide.guard.limits import apply_limits
 from tests.election.large_decision import mass_withdrawal
 
@@ -47,7 +47,7 @@ def guard_memory(elapsed_s: float = 0.0) -> GuardState:
 
 def now(machine: ReplicatedStateMachine) -> GuardState:
     """Return the state that a new leader takes over, with all ages as of the newest record."""
-    guard, elapsed_s = machine.state.checkpoint.guard, machine.guard_reference_age_s
+    guard, elapsed_s = machine.state.guard, machine.guard_reference_age_s
     window = guard.window
     return GuardState(
         window and replace(window, age_s=window.age_s + elapsed_s),
@@ -61,7 +61,7 @@ def now(machine: ReplicatedStateMachine) -> GuardState:
             for lb_address, flaps in guard.flaps.items()
         },
         guard.episodes,
-        {lb_address: age_s + elapsed_s for lb_address, age_s in guard.lost.items()},
+        {lb_address: age_s + elapsed_s for lb_address, age_s in guard.withdrawal_ages.items()},
         guard.kept_out,
     )
 
@@ -160,7 +160,7 @@ def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> 
     assert sum(step_sizes) > 4 * COMMAND_BYTES_MAX
     assert max(step_sizes) < COMMAND_BYTES_MAX / 2
     assert now(machine) == decisions.guard
-    assert machine.state.checkpoint.owned == decisions.owned
+    assert machine.state.owned == decisions.owned
 
 
 def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
@@ -243,7 +243,7 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
         machine.apply(3, encode_cmd((step,), proposer="a", now_wall=60.0))
         successor_guard, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
         successor_guard.restore(
-            machine.state.checkpoint.guard, machine.guard_reference_age_s + 3, takeover_time
+            machine.state.guard, machine.guard_reference_age_s + 3, takeover_time
         )
         assert not apply_limits(
             successor_guard, withdrawals, published_counts, settings, takeover_time

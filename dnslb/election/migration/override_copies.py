@@ -1,15 +1,16 @@
-"""Projects the override records to the copies per name that releases up to 0.5.0 know, and back.
+"""Derives the override records from the copies per name that formats 1 and 2 stored.
 
-The leader stores the records and their copies in one commit. If they differ, an older leader has
-changed the copies or dropped the records, so the copies take precedence.
+Releases up to 0.5.0 stored only copies. Later ones stored the records too, in the same commit. If
+the two differ, an older leader has changed the copies or dropped the records, so the copies take
+precedence.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from operator import attrgetter
 
-from dnslb.compat.address_override_encoding import OverrideCopy
 from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import ANY_SCOPE, Override
@@ -20,18 +21,34 @@ from dnslb.model.override_records import (
     OverrideRecords,
     top_overrides,
 )
-from dnslb.model.state.decision_settings import Settings
+
+
+@dataclass(frozen=True, slots=True)
+class OverrideCopy(Override):
+    """An override in one load balancer, with the fields by which earlier leaders extended it."""
+
+    decided_for: tuple[str, ...] = ()
+    """The providers of its DNS name that do not inherit it; empty before 0.4.0."""
+    address: str = ""
+    """The address, if the command named one and had no ``--lb``."""
+    covered: tuple[str, ...] = ()
+    """The load balancers that the command for ``address`` has reached so far.
+
+    Only one of the command's copies has this list, and none once later names do not inherit it.
+    """
+    first_checks: tuple[str, ...] = ()
+    """See `Coverage.first_checks`."""
+    is_stale: bool = False
+    """See `Coverage.is_doubted`."""
+
 
 Overrides = Mapping[OverrideKey, Override]
 _Copies = Mapping[OverrideKey, OverrideCopy]
-
-
-def to_copies(records: OverrideRecords) -> dict[OverrideKey, Override]:
-    """Return the top overrides, with the fields by which older leaders extend them."""
-    return {key: copy.simplified() for key, copy in _project(records).items()}
+_get_common_fields = attrgetter(*(field.name for field in fields(Override)))
 
 
 def _project(records: OverrideRecords) -> _Copies:
+    """Return the copies that a leader stored together with these records."""
     top_by_key = top_overrides(records)
     return {copy.key: copy for record in records for copy in _copies_of(record, top_by_key)}
 
@@ -49,7 +66,7 @@ def _copies_of(record: OverrideRecord, top_by_key: Overrides) -> Iterator[Overri
             continue
         coverage = coverage_by_key.get(override.key) or Coverage(*override.key)
         yield replace(
-            OverrideCopy.of(override),
+            OverrideCopy(*_get_common_fields(override)),
             decided_for=tuple(providers_by_name.get(plain_name(override.lb), ())),
             address=record.selector if is_for_address else "",
             covered=listed_names,
@@ -59,15 +76,10 @@ def _copies_of(record: OverrideRecord, top_by_key: Overrides) -> Iterator[Overri
         listed_names = ()
 
 
-def reconcile(
-    records: OverrideRecords, stored: Overrides, settings: Settings, owned_names: Collection[str]
-) -> OverrideRecords:
-    """Return the records with whatever an older leader has added to the copies or cleared there.
-
-    ``owned_names`` has the load balancers with records that dnslb owns, configured or not.
-    """
+def reconcile(records: OverrideRecords, stored: Iterable[OverrideCopy]) -> OverrideRecords:
+    """Return the records with whatever an older leader has added to the copies or cleared there."""
     expected = _project(records)
-    copies = _with_superseded_drains({key: OverrideCopy.of(o) for key, o in stored.items()})
+    copies = _with_superseded_drains({copy.key: copy for copy in stored})
     copies_by_command = group_by(copies.values(), _command_of)
     claimed_keys: set[OverrideKey] = set()
     results = []
@@ -83,10 +95,10 @@ def reconcile(
         if is_complete and all(copy == expected.get(copy.key) for copy in own_copies):
             results.append(record)
         elif own_copies:
-            results += _updated(record, own_copies, hidden, settings, owned_names)
+            results += _updated(record, own_copies, hidden)
     new_copies = (copy for copy in copies.values() if copy.key not in claimed_keys)
     for group in group_by(new_copies, _origin_of).values():
-        results += _updated(_empty_record(group[0]), group, [], settings, owned_names)
+        results += _updated(_empty_record(group[0]), group, [])
     return tuple(results)
 
 
@@ -143,24 +155,21 @@ def _empty_record(copy: OverrideCopy) -> OverrideRecord:
 
 
 def _updated(
-    record: OverrideRecord,
-    copies: Sequence[OverrideCopy],
-    hidden: Sequence[Coverage],
-    settings: Settings,
-    owned_names: Collection[str],
+    record: OverrideRecord, copies: Sequence[OverrideCopy], hidden: Sequence[Coverage]
 ) -> Iterator[OverrideRecord]:
     """Yield the record as its ``copies`` describe it; a site's may turn into several."""
     if record.site is not None and not any(copy.site for copy in copies):
         # The older leader cleared the site, but did not know of its former addresses.
         for copy in copies:
-            yield from _updated(_empty_record(copy), [copy], [], settings, owned_names)
+            yield from _updated(_empty_record(copy), [copy], [])
         return
     covered = [_to_coverage(copy) for copy in copies if copy.lb != ANY_SCOPE or copy.site]
     covered += hidden
     pairs = {(coverage.lb, coverage.address) for coverage in covered}
     exempt = {(c.lb, c.address) for c in record.covered}.union(record.exempt)
     exempt.update((name, record.selector) for copy in copies for name in copy.covered)
-    providers = {pair for copy in copies for pair in _providers_of(copy, settings, owned_names)}
+    providers = {(plain_name(copy.lb), name) for copy in copies for name in copy.decided_for}
+    undecided_lbs = {copy.lb for copy in copies if not copy.decided_for} - {ANY_SCOPE}
     if any(copy.address for copy in copies):
         is_listed = any(copy.covered for copy in copies)
         record = replace(record, reaches_later_names=is_listed and record.kind != "force-up")
@@ -169,6 +178,7 @@ def _updated(
         covered=tuple(covered),
         exempt=tuple(sorted(exempt - pairs)),
         providers=tuple(sorted(providers)),
+        lbs_without_providers=tuple(sorted(undecided_lbs)),
     )
 
 
@@ -182,17 +192,3 @@ def _to_coverage(copy: OverrideCopy) -> Coverage:
         is_inherited=copy.is_for_later_name,
         is_doubted=copy.is_stale,
     )
-
-
-def _providers_of(
-    copy: OverrideCopy, settings: Settings, owned_names: Collection[str]
-) -> list[tuple[str, str]]:
-    """Return the copy's DNS name with each provider that must not inherit it."""
-    dns_name = plain_name(copy.lb)
-    # Releases before 0.4.0 stored no providers, so assume those that have been written to.
-    providers = copy.decided_for or [
-        settings.provider_of(lb.name).name
-        for lb in settings.lbs_by_dns_name.get(dns_name, ())
-        if lb.name in owned_names or lb.name == copy.lb
-    ]
-    return [(dns_name, provider) for provider in providers]

@@ -1,4 +1,4 @@
-"""Keeps one table of `Facts` in memory and in a store, for the daemon's background tasks.
+"""Keeps one table of a stored state in memory and in a store, for the daemon's background tasks.
 
 The controller's own tables are stored with its decisions instead (`dnslb.decide.state`).
 """
@@ -12,8 +12,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import trio
 
 from dnslb.errors import StoreError
-from dnslb.model.state.facts import Facts, diff_facts
-from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.state.tables import RowChange, Tables, diff_tables
 
 Row = TypeVar("Row")
 
@@ -21,16 +20,19 @@ Row = TypeVar("Row")
 class Store(Protocol):
     """The part of a state store that persists changes."""
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
+    async def propose(self, changes: tuple[RowChange[Any], ...]) -> Tables: ...
 
 
-class FactsTable(Generic[Row]):
-    """The table in the field ``name`` of `Facts`. A change applies at once, and is saved later.
+class StoredTable(Generic[Row]):
+    """The table in the field ``name`` of ``state_type``. A change applies at once; `run` saves it.
 
     ``report_failure`` gets the first error of each series of failed saves.
     """
 
-    def __init__(self, name: str, report_failure: Callable[[StoreError], None]) -> None:
+    def __init__(
+        self, state_type: type[Tables], name: str, report_failure: Callable[[StoreError], None]
+    ) -> None:
+        self._state_type = state_type
         self._name = name
         self._report_failure = report_failure
         self.rows: Mapping[str, Row] = {}
@@ -41,9 +43,9 @@ class FactsTable(Generic[Row]):
         self._save_requested = trio.Event()
         self._save_in_flight: trio.Event | None = None
 
-    def load(self, facts: Facts) -> None:
+    def load(self, state: Tables) -> None:
         """Adopt the rows of a stored state, and drop any unsaved changes."""
-        self.stored_rows = facts.table(self._name)
+        self.stored_rows = state.table(self._name)
         self.rows = self.stored_rows
 
     def update(self, rows: Mapping[str, Row]) -> None:
@@ -101,17 +103,17 @@ class FactsTable(Generic[Row]):
         while self._save_in_flight is not None:
             await self._save_in_flight.wait()
         rows = self.rows
-        if change := diff_facts(self._as_facts(self.stored_rows), self._as_facts(rows)):
+        if change := diff_tables(self._as_state(self.stored_rows), self._as_state(rows)):
             self._save_in_flight = trio.Event()
             try:
                 state = await store.propose((change,))
             finally:
                 self._save_in_flight.set()
                 self._save_in_flight = None
-            self.stored_rows = state.facts.table(self._name)
+            self.stored_rows = state.table(self._name)
         if self._has_failed and self.rows is not rows:
             self.request_save()  # `update` left these rows to a retry that had already begun.
         self._has_failed = False
 
-    def _as_facts(self, rows: Mapping[str, Any]) -> Facts:
-        return Facts(**{self._name: rows})
+    def _as_state(self, rows: Mapping[str, Any]) -> Tables:
+        return self._state_type(**{self._name: rows})

@@ -1,1 +1,0 @@
-"""Encodings that exist only because other releases read or write them. No I/O."""

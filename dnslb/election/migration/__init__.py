@@ -1,0 +1,9 @@
+"""Reads what releases up to 0.12.0 stored, and converts it to today's `State`. No I/O.
+
+That is state formats 1 and 2, Raft commands up to version 7, and journal format 1. All of them are
+first read into an `EarlierState`, which keeps the old layout, and `Upgrader` converts only that.
+Nothing here converts today's state to an earlier format.
+
+Rows whose layout is the same today stay untyped until they are converted. If you rename a field of
+such a row, rename it in `upgrade` too.
+"""

@@ -1,0 +1,103 @@
+"""Converts the replicated state of an earlier release, and keeps that for a rollback.
+
+Members of earlier releases could have different rows in some tables. The first leader of this
+release therefore commits its own conversion before any other change (`leadership.md` 5.5).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import trio
+
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.storage.command_codec import ConvertState, ReplicatedChange
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, RollbackState
+from dnslb.election.singleton import write_rollback_file
+from dnslb.election.state_codec import FORMAT_VERSION, ROLLBACK_NAME
+from dnslb.errors import StoreError
+
+log = logging.getLogger(__name__)
+
+ROLLBACK_SNAPSHOT_NAME = f"{ROLLBACK_NAME}.snapshot"
+_RETRY_S = 5.0
+
+Commit = Callable[[tuple[ReplicatedChange, ...]], Awaitable[object]]
+
+
+class StateConverter:
+    """Commits the conversion as the leader, and writes the rollback snapshot on every member.
+
+    ``directory`` is the member's Raft directory, or None if nothing may be written there.
+    """
+
+    def __init__(
+        self,
+        node: RaftNode,
+        machine: ReplicatedStateMachine,
+        directory: Path | None,
+        commit: Commit,
+    ) -> None:
+        self._node = node
+        self._machine = machine
+        self._directory = directory
+        self._commit = commit
+        self._lock = trio.Lock()
+        self._wakeup = trio.lowlevel.ParkingLot()
+
+    @property
+    def _must_convert(self) -> bool:
+        return not self._machine.is_converted and self._node.member.is_ready
+
+    def after_event(self) -> None:
+        if self._must_convert or self._machine.replaced_state is not None:
+            self._wakeup.unpark_all()
+
+    async def run(self) -> None:
+        while True:
+            if self._machine.replaced_state is not None:
+                await self._keep_replaced_state()
+            elif self._must_convert:
+                try:
+                    await self.convert()
+                except StoreError as error:
+                    log.warning("cannot convert the replicated state; will retry: %s", error)
+                    await trio.sleep(_RETRY_S)
+            else:
+                await self._wakeup.park()
+
+    async def convert(self) -> None:
+        """Commit the conversion, unless that is done. Raises `StoreError`."""
+        if self._machine.is_converted:
+            return
+        async with self._lock:
+            if (earlier := self._machine.earlier_state) is None:
+                return
+            if not self._node.member.is_ready:
+                raise StoreError("This member is not the leader, so nothing was changed.")
+            await self._write_snapshot(earlier)
+            await self._commit((ConvertState(self._machine.state),))
+
+    async def _keep_replaced_state(self) -> None:
+        async with self._lock:
+            earlier, self._machine.replaced_state = self._machine.replaced_state, None
+            assert earlier is not None
+            try:
+                path = await self._write_snapshot(earlier)
+            except StoreError as error:
+                log.warning("for a rollback, use the snapshot of another member: %s", error)
+                return
+        if path is not None:
+            log.info("the state has format %d; %s has it as it was before", FORMAT_VERSION, path)
+
+    async def _write_snapshot(self, earlier: RollbackState) -> Path | None:
+        if self._directory is None:
+            return None
+        path = self._directory / ROLLBACK_SNAPSHOT_NAME
+        now_wall = self._node.clock.now().wall
+        await trio.to_thread.run_sync(
+            lambda: write_rollback_file(path, earlier.to_snapshot(now_wall))
+        )
+        return path

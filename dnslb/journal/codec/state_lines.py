@@ -1,0 +1,79 @@
+"""Encodes the stored state as journal lines with only what has changed, and decodes them again."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import structs
+
+from dnslb.election.migration.earlier_changes import apply_state_line
+from dnslb.election.migration.earlier_state import EarlierState
+from dnslb.election.migration.upgrade import Upgrader
+from dnslb.election.state_codec import (
+    SavedState,
+    earlier_from_bytes,
+    from_bytes,
+    has_earlier_format,
+    to_bytes,
+)
+from dnslb.journal.codec.line_format import StoredStateLine
+from dnslb.model.changed_keys import removed_keys, replaced_keys
+from dnslb.model.current_time import Now
+from dnslb.model.state.stored_state import RecordDecisions, State
+from dnslb.model.state.tables import RowChange, diff_tables
+
+_ORIGIN = "a line of the journal"
+
+
+class StateLineEncoder:
+    """Encodes the successive states of one journal file."""
+
+    def __init__(self) -> None:
+        self._state = State()
+
+    def encode(
+        self, state: State, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
+    ) -> StoredStateLine:
+        old_state, self._state = self._state, state
+        new_keys = replaced_keys(old_state.owned, state.owned)
+        change = diff_tables(structs.replace(old_state, owned=state.owned), state)
+        change = change or RowChange(State())
+        updated = structs.replace(change.updated, owned={key: state.owned[key] for key in new_keys})
+        return StoredStateLine(
+            at=now,
+            state=msgspec.Raw(to_bytes(SavedState(updated), was_stored=True).strip()),
+            gone=sorted(removed_keys(old_state.owned, state.owned, new_keys)),
+            removed=dict(change.removed),
+            replaced=change.replaced,
+            ticket=ticket,
+            guard_age_s=guard_age_s,
+        )
+
+
+class StateLineDecoder:
+    """Decodes the successive state lines of one journal file, of any format."""
+
+    def __init__(self) -> None:
+        self.state = State()
+        self._earlier_state = EarlierState()
+        self._upgrader = Upgrader()
+
+    def apply(self, line: StoredStateLine) -> State:
+        """Return the state after a line. Raises `StoreError` or one of `DECODING_ERRORS`."""
+        if has_earlier_format(line.state):
+            self.state = self._apply_earlier(line)
+            return self.state
+        updated = from_bytes(bytes(line.state), _ORIGIN).state
+        change = RowChange(structs.replace(updated, owned={}), line.removed, line.replaced)
+        state = self.state.apply(change)
+        rrsets = {**dict.fromkeys(line.gone), **updated.owned}
+        self.state = state.apply(RecordDecisions(rrsets, state.guard))
+        return self.state
+
+    def _apply_earlier(self, line: StoredStateLine) -> State:
+        changes, _ = earlier_from_bytes(bytes(line.state), _ORIGIN)
+        earlier = apply_state_line(
+            self._earlier_state, changes, line.gone, line.in_force, bytes(line.facts)
+        )
+        state = self._upgrader.upgrade(earlier)
+        self._earlier_state = earlier
+        return state
