@@ -26,15 +26,13 @@ from dnslb.model.state.decision_rows import (
 )
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
-    RecordAutoChecks,
     RecordDecisions,
-    RecordDiscovered,
-    RecordIncidents,
     State,
     StateChange,
+    replace_fields,
+    update_rows,
 )
 from dnslb.model.state.table_rows import ActiveName
-from dnslb.model.state.tables import RowChange
 from dnslb.ports import StateStore
 from tests.state_changes import approve, set_overrides, set_pause
 
@@ -49,24 +47,27 @@ DRAIN = set_overrides(Override("www.example.org", "tcp://192.0.2.1:80", "drain",
 PAUSE = set_pause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
 DECISIONS = RecordDecisions({WWW_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD_MEMORY)
 APPROVAL = approve(Approval("abcd", "kim", 1.0))
-INCIDENTS = RecordIncidents(
-    (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
+INCIDENTS = replace_fields(
+    incidents=(Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
 )
-DISCOVERED_TARGETS = RecordDiscovered(
-    {"web.example": (Target("192.0.2.1", 80, name="web.example"),), "gone": None}
+DISCOVERED_TARGETS = update_rows(
+    discovered_endpoints={
+        "web.example": (Target("192.0.2.1", 80, name="web.example"),),
+        "gone": None,
+    }
 )
-AUTO_CHECKS = RecordAutoChecks(
-    {
+AUTO_CHECKS = update_rows(
+    auto_checks={
         "www.example.org": StoredAutoCheck(
             AutoCheck("https", 443, 404, "https://a.example"), ("192.0.2.1",)
         ),
         "gone.example.org": None,
     }
 )
-FACTS = RowChange(State(active_names={"www.example.org": ActiveName(1.5, "ab")}))
+ACTIVE_NAMES = update_rows(active_names={"www.example.org": ActiveName(1.5, "ab")})
 CHANGES: tuple[StateChange, ...] = (
     DRAIN,
-    FACTS,
+    ACTIVE_NAMES,
     PAUSE,
     APPROVAL,
     DECISIONS,
