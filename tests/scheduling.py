@@ -24,6 +24,7 @@ SLOWEST_PATHS = (
     "tests/system/upgrades/test_releases",
     "tests/system/upgrades/test_lease",
     "tests/dnslbctl/console/test_incidents",
+    "tests/deploy/test_upgrade_",
     "tests/deploy/test_container",
     "tests/deploy/test_debian",
     "tests/deploy/test_systemd",

@@ -168,8 +168,8 @@ class EmulatedCluster:
                 self.kube_namespace.list_objects("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
-                files_by_secret=self._read_secrets(),
-                extra_files=self._service_account_files(pod),
+                files_by_secret=read_secrets(self.kube_namespace),
+                extra_files=service_account_files(self.kube_namespace, pod),
                 addresses_by_hostname={**addresses_by_hostname, IN_CLUSTER_NAME: GATEWAY},
                 persistent_dirs_by_mount=self.persistent_dirs_by_pod.get(name),
             )
@@ -189,22 +189,23 @@ class EmulatedCluster:
             pod.pod = Pod(workload, name, self.kube_namespace.name)
             pod.start(self._switch, config_maps=config_maps_by_name, extra_env=extra_env)
 
-    def _read_secrets(self) -> dict[str, dict[str, bytes]]:
-        return {
-            secret["metadata"]["name"]: {k: base64.b64decode(v) for k, v in secret["data"].items()}
-            for secret in self.kube_namespace.list_objects("Secret")
-        }
 
-    def _service_account_files(self, pod: Pod) -> dict[str, bytes]:
-        """Return the files that a kubelet mounts for the pod's service account."""
-        if not pod.spec["automountServiceAccountToken"]:
-            return {}
-        text_by_filename = {
-            "token": self.kube_namespace.token(pod.spec["serviceAccountName"]),
-            "ca.crt": self.kube_namespace.server.ca_file.read_text(),
-            "namespace": self.kube_namespace.name,
-        }
-        return {
-            f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode()
-            for name, text in text_by_filename.items()
-        }
+def read_secrets(kube_namespace: KubeNamespace) -> dict[str, dict[str, bytes]]:
+    return {
+        secret["metadata"]["name"]: {k: base64.b64decode(v) for k, v in secret["data"].items()}
+        for secret in kube_namespace.list_objects("Secret")
+    }
+
+
+def service_account_files(kube_namespace: KubeNamespace, pod: Pod) -> dict[str, bytes]:
+    """Return the files that a kubelet mounts for the pod's service account."""
+    if not pod.spec["automountServiceAccountToken"]:
+        return {}
+    text_by_filename = {
+        "token": kube_namespace.token(pod.spec["serviceAccountName"]),
+        "ca.crt": kube_namespace.server.ca_file.read_text(),
+        "namespace": kube_namespace.name,
+    }
+    return {
+        f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode() for name, text in text_by_filename.items()
+    }

@@ -119,6 +119,10 @@ class RunningPod:
     def is_started(self) -> bool:
         return self._process is not None
 
+    @property
+    def is_running(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
     def wait(self, condition: Callable[[], bool]) -> None:
         assert self._process is not None
         wait_until(condition, self._process, self.log_file)

@@ -343,7 +343,7 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
     assert spec["template"]["spec"]["hostNetwork"] is True
     assert spec["template"]["spec"]["dnsPolicy"] == "ClusterFirstWithHostNet"
     if election == "k8s":
-        assert spec["strategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
+        assert spec["strategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": "99%"}
 
 
 def test_replicas_rbac_and_spread_can_be_turned_off(kube_namespace: KubeNamespace) -> None:

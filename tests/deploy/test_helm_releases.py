@@ -79,6 +79,8 @@ def test_upgrade_from_the_previous_chart_keeps_the_workload(
     old_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     deploy_chart(kube_namespace, reuse_flag)
     new_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
+    for workload in (old_workload, new_workload):
+        workload["spec"].pop("strategy", None)  # Changing it restarts no pod.
     assert (new_workload["metadata"]["uid"], new_workload["spec"]) == (
         old_workload["metadata"]["uid"],
         old_workload["spec"],

@@ -23,6 +23,7 @@ from tests.deploy.manifests import (
     render_kustomize,
 )
 from tests.system.kubernetes.kube_namespace import KubeNamespace
+from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 
 
 @pytest.fixture(params=DEPLOYMENT_MODES)
@@ -36,6 +37,26 @@ def test_api_server_accepts_the_manifests(
 ) -> None:
     assert {"Service", "ConfigMap"} <= {manifest["kind"] for manifest in manifests}
     assert_accepted(kube_namespace, manifests)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server_side", ["false", "true"])
+@pytest.mark.parametrize("mode", DEPLOYMENT_MODES)
+def test_manifests_apply_over_those_of_the_previous_release(
+    kube_namespace: KubeNamespace, tmp_path: Path, mode: str, server_side: str
+) -> None:
+    """The API server refuses to change an immutable field."""
+    old_dir = extract_source(PREVIOUS_RELEASE, tmp_path, "docs/deploy") / "docs/deploy/kubernetes"
+    for directory in (old_dir, MANIFESTS_DIR):
+        text = kube_namespace.run("kubectl", "kustomize", str(directory / mode)).stdout
+        text = text.replace("namespace: dns\n", f"namespace: {kube_namespace.name}\n")
+        result = kube_namespace.run(
+            "kubectl", "apply", f"--server-side={server_side}", "-f", "-", stdin=text
+        )
+        assert result.returncode == 0, result.stderr
+    workload = find_workload(render_kustomize(mode))
+    stored_spec = kube_namespace.get(workload["kind"], "dnslb")["spec"]
+    assert stored_spec.get("strategy") == workload["spec"].get("strategy")
 
 
 def test_example_secrets_are_valid_and_hold_placeholders(kube_namespace: KubeNamespace) -> None:

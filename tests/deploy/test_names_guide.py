@@ -118,7 +118,7 @@ def clusters(daemon_harness: DaemonHarness) -> Iterator[list[KubeNamespace]]:
             server = KubeApiServer(daemon_harness.directory / site)
             stack.callback(server.stop)
             server.wait_ready()
-            server.start_token_controller()
+            server.start_controller_manager("serviceaccount-token")
             admin_client = stack.enter_context(server.client(server.admin_token))
             kube = KubeNamespace(server, admin_client, server.directory, "shop")
             script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml") + "kubectl apply -f -"

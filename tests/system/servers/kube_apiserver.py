@@ -109,12 +109,12 @@ class KubeApiServer:
         environ = {"PATH": os.environ["PATH"], "KUBECONFIG": str(kubeconfig)}
         self._processes.append(self._start_process(program, flags, environ))
 
-    def start_token_controller(self) -> None:
-        """Run the controller that fills the token Secrets of service accounts."""
+    def start_controller_manager(self, *controllers: str) -> None:
+        """Run these controllers of kube-controller-manager, such as "deployment"."""
         program = "kube-controller-manager"
         flags = {
             "kubeconfig": self._kubeconfig_of(program),
-            "controllers": "serviceaccount-token",
+            "controllers": ",".join(controllers),
             "service-account-private-key-file": self.directory / "pki" / "service-accounts.key",
             "leader-elect": "false",
             "secure-port": 0,

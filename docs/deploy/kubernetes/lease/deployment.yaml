@@ -7,7 +7,11 @@ spec:
   minReadySeconds: 15
   strategy:
     type: RollingUpdate
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    rollingUpdate:
+      maxSurge: 1
+      # All but one. The remaining old replica leads until a new one is available, so no old replica
+      # has to read the state that a newer release stores, or reverts its configuration.
+      maxUnavailable: 99%
   selector:
     matchLabels:
       app.kubernetes.io/name: dnslb

@@ -11,12 +11,12 @@ spec:
   minReadySeconds: 15
   strategy:
     type: RollingUpdate
-    {{- if .Values.hostNetwork }}
-    # A surge pod would need a spare node, because its host port is in use on the others.
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
-    {{- else }}
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-    {{- end }}
+    rollingUpdate:
+      # On the host's network, a surge pod would need a spare node for its port.
+      maxSurge: {{ empty .Values.hostNetwork | ternary 1 0 }}
+      # All but one. The remaining old replica leads until a new one is available, so no old replica
+      # has to read the state that a newer release stores, or reverts its configuration.
+      maxUnavailable: 99%
   selector:
     matchLabels:
       {{- include "dnslb.selector" . | nindent 6 }}
