@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.decide.changes.active_config import load_balancer_digests
+from dnslb.decide.changes.config_digests import load_balancer_digests
 from tests.config.loading import ConfigLoader
 
 GENERAL_TOML = """

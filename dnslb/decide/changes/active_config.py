@@ -5,6 +5,9 @@ the changes that only its own configuration would cause, until an operator appro
 voters have the same configuration. Failover continues meanwhile (`leadership.md` 3.5). A change
 with an uncertain cause is attributed to the configuration, and is held.
 
+The digests include the checks' ids, which can change with an upgrade. Migrated digests are
+therefore compared only by their addresses and priorities, until this release's own replace them.
+
 A ``[discover]`` table stands for all of its names, which are not part of the configuration.
 
 An outdated leader keeps the auto-detected checks and discovered endpoints that it does not use. If
@@ -19,143 +22,19 @@ from collections.abc import Collection, Iterable, Mapping
 from operator import is_
 
 from dnslb.decide.changes.active_names import ActiveNameTracker
+from dnslb.decide.changes.config_digests import (
+    DigestComparison,
+    deletion_digests,
+    endpoint_digests,
+    load_balancer_digests,
+    mixed_digest,
+    without_configuration_changes,
+)
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
-from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
-from dnslb.model.cname import CNAME
-from dnslb.model.fingerprint import digest_of
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.state.decision_rows import ConfigDigests
 from dnslb.model.state.decision_settings import Settings
-
-_DIGEST_BYTES = 5
-_FALLBACK_PRIORITY = -1
-"""The pseudo-priority under which fallback addresses are hashed."""
-
-
-def _digest(*facts: object) -> bytes:
-    return digest_of(facts, _DIGEST_BYTES)
-
-
-def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
-    """Map each address to its priority or, if it has several, to (priority, monitor id) pairs."""
-    by_address: dict[str, set[tuple[int, str]]] = {}
-    for endpoint in endpoints:
-        by_address.setdefault(endpoint.address, set()).add((endpoint.priority, endpoint.monitor.id))
-    return {
-        address: min(pairs)[0] if min(pairs)[0] == max(pairs)[0] else sorted(pairs)
-        for address, pairs in by_address.items()
-    }
-
-
-def load_balancer_digests(lb: LoadBalancer) -> bytes:
-    """Return the concatenated digests of a load balancer, stored for the next leader to compare.
-
-    The first digest covers the whole load balancer. Each address has two more: one of its monitors
-    and one of its priority. Discovered endpoints are represented by their sources, since all
-    members use the same discovery results.
-    """
-    ids_by_addr: dict[str, list[str]] = {}
-    endpoints = _configured_endpoints(lb)
-    for endpoint in endpoints:
-        ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
-    option_paths = (lb.auto_checks.options_path,) if lb.auto_checks.options_path else ()
-    for server in lb.auto_checks.servers:
-        ids_by_addr[server.address] += option_paths
-    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
-    digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
-    digests |= {_digest(address, priority) for address, priority in priorities.items()}
-    sources = (_digest(lb.sources),) if lb.sources else ()
-    fingerprints = sorted(endpoint.fingerprint() for endpoint in endpoints)
-    full_digest = _digest(lb.policy, fingerprints, *sources, *option_paths)
-    return full_digest + b"".join(sorted(digests.union(sources)))
-
-
-def _endpoint_digests(digests: bytes) -> set[bytes]:
-    """Split a result of `load_balancer_digests`, without the digest of the whole load balancer."""
-    step = _DIGEST_BYTES
-    return {digests[i : i + step] for i in range(step, len(digests), step)}
-
-
-def _deletion_digests(settings: Settings) -> dict[str, bytes]:
-    """Return the digest of each table's ``delete-after``, which its templates do not have."""
-    tables = (table for table in settings.name_tables if table.delete_after_s)
-    return {table_key(lb): _digest(t.delete_after_s) for t in tables for lb in t.templates}
-
-
-def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
-    """Return the endpoints as configured, without discovered ones or auto-detected checks."""
-    endpoints = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
-    if not lb.auto_checks.servers:
-        return endpoints
-    return (*(ep for ep in endpoints if ep not in lb.auto_checks.checks), *lb.auto_checks.servers)
-
-
-class _DigestComparison:
-    """Compares one of our load balancers with its digests in the active configuration."""
-
-    def __init__(
-        self, digests: bytes, lb: LoadBalancer, sources: tuple[EndpointSource, ...]
-    ) -> None:
-        self._active_digests = _endpoint_digests(digests)
-        self._monitor_ids_by_addr: dict[str, list[str]] = {}
-        fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
-        self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
-        self._discovered_addresses = {endpoint.address for endpoint in lb.found}
-        self._has_same_sources = bool(sources) and _digest(sources) in self._active_digests
-        for endpoint in (*_configured_endpoints(lb), *lb.found):
-            self._monitor_ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
-
-    def has_same_monitors(self, address: str) -> bool:
-        """Return whether the address has the same monitors in both configurations."""
-        if address in self._discovered_addresses:
-            return self._has_same_sources
-        check_ids = self._monitor_ids_by_addr.get(address)
-        return check_ids is not None and _digest(address, sorted(check_ids)) in self._active_digests
-
-    def has_same_priority_and_monitors(self, address: str) -> bool:
-        """Return whether the address has the same priority and monitors in both configurations."""
-        if address in self._discovered_addresses:
-            return self._has_same_sources
-        priority = self._priorities.get(address)
-        if priority is None or _digest(address, priority) not in self._active_digests:
-            return False
-        return address not in self._monitor_ids_by_addr or self.has_same_monitors(address)
-
-
-def _without_configuration_changes(
-    d: RRsetDifference, digests: bytes | None, sources: tuple[EndpointSource, ...]
-) -> RRsetDifference:
-    """Return ``d`` without the changes that only this instance's configuration causes.
-
-    ``digests`` has the load balancer's digests in the active configuration. It is None if that
-    does not have this load balancer. ``sources`` are its discovery sources as configured here.
-    """
-    ttl = d.rrset.ttl if d.rrset else d.ttl
-    if digests is None:
-        return d._replace(wanted=d.before, ttl=ttl)
-    balancer = d.balancer
-    comparison = _DigestComparison(digests, d.balancer.lb, sources)
-    ours: set[str] = set()
-    if d.owned:
-        ours.update(*d.owned.possible_values)
-    is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.choice.addresses))
-
-    def may_withdraw(address: str) -> bool:
-        if address in balancer.excluded or address not in ours:
-            return True
-        is_unhealthy = address not in balancer.healthy and comparison.has_same_monitors(address)
-        return is_unhealthy or (is_unchanged and comparison.has_same_priority_and_monitors(address))
-
-    withdrawals = {a for a in d.removals if may_withdraw(a)}
-    # An address that only an earlier write had may have been removed by the active configuration.
-    newest = d.owned.newest if d.owned else ()
-    additions = {a for a in d.wanted if a in newest or comparison.has_same_priority_and_monitors(a)}
-    new_values = tuple(sorted((set(d.before) - withdrawals) | additions))
-    if d.key.rtype == CNAME and len(new_values) != 1:
-        # A CNAME needs exactly one target, so if only half of the switch is allowed, keep the
-        # current target.
-        new_values = d.before
-    return d._replace(wanted=new_values, ttl=d.owned.ttl if d.owned else ttl)
 
 
 class ActiveConfigTracker:
@@ -166,6 +45,7 @@ class ActiveConfigTracker:
     - No configuration is stored for that load balancer.
     - All voters have the same configuration.
     - An operator approves the change.
+    - Its digests were migrated, and have the same addresses and priorities.
     - The leader reloads its file, and the configuration that it had before was the active one.
     """
 
@@ -207,8 +87,8 @@ class ActiveConfigTracker:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
             lbs |= {table_key(lb): lb for lb in settings.templates}
         self._invalid_names = {key for key, lb in lbs.items() if lb.fault}
-        deletions = _deletion_digests(settings)
-        earlier = _deletion_digests(self._settings)
+        deletions = deletion_digests(settings)
+        earlier = deletion_digests(self._settings)
         self._digest = settings.digest
         self._settings = settings
         old_lbs, self._lbs_by_name = self._lbs_by_name, lbs
@@ -264,6 +144,10 @@ class ActiveConfigTracker:
             return
         if not stored_digests.digest or self._agreed_digest == self._digest:
             self._names_to_activate = {*stored_digests.by_name, *self._local_digests}
+        migrated_keys = stored_digests.migrated_names.intersection(self._local_digests)
+        self._names_to_activate |= {
+            key for key in migrated_keys if self._has_same_addresses(stored_digests, key)
+        }
         new_digests = self._with_local(stored_digests, self._names_to_activate)
         if new_digests == stored_digests:
             self._names_to_activate = set()
@@ -306,8 +190,8 @@ class ActiveConfigTracker:
         """
         if (digests := self.mismatched_config) is None:
             return False
-        own_digests = _endpoint_digests(self._local_digests.get(name, b""))
-        return not own_digests.issuperset(_endpoint_digests(digests.by_name.get(name, b"")))
+        own_digests = endpoint_digests(self._local_digests.get(name, b""))
+        return not own_digests.issuperset(endpoint_digests(digests.by_name.get(name, b"")))
 
     def _key(self, name: str) -> str:
         """Return what stands for a name in the active configuration: itself, or its table.
@@ -328,10 +212,25 @@ class ActiveConfigTracker:
         name = diff.balancer.lb.name
         if digests is None or not self.differs(name):
             return diff
-        key = self._key(name)
-        sources = self._lbs_by_name.get(key, diff.balancer.lb).sources
-        allowed = _without_configuration_changes(diff, digests.by_name.get(key), sources)
+        comparison = self._compare(digests, self._key(name), diff.balancer.lb)
+        allowed = without_configuration_changes(diff, comparison)
         return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
+
+    def _compare(
+        self, digests: ConfigDigests, key: str, lb: LoadBalancer
+    ) -> DigestComparison | None:
+        if key not in digests.by_name:
+            return None
+        sources = self._lbs_by_name.get(key, lb).sources
+        is_migrated = key in digests.migrated_names
+        return DigestComparison(digests.by_name[key], lb, sources, is_migrated=is_migrated)
+
+    def _has_same_addresses(self, digests: ConfigDigests, key: str) -> bool:
+        """Return whether a name has the same addresses and priorities here as in ``digests``."""
+        comparison = self._compare(digests, key, self._lbs_by_name[key])
+        # Each address has a fixed number of digests, so a longer value has an address that we lack.
+        has_same_count = len(digests.by_name[key]) == len(self._local_digests[key])
+        return has_same_count and comparison is not None and comparison.has_all_our_addresses()
 
     def digests_after_approving(self, names: Iterable[str]) -> ConfigDigests:
         """Return what the active configuration would be if this instance's version of ``names``
@@ -347,7 +246,9 @@ class ActiveConfigTracker:
         }
         if digests_by_name == self._local_digests:
             return ConfigDigests(self._digest, digests_by_name)
+        migrated_names = base_digests.migrated_names - names
         if digests_by_name == base_digests.by_name:
-            return base_digests
+            return ConfigDigests(base_digests.digest, digests_by_name, migrated_names)
         # No member has this mixture of two configurations, so none may be preferred for having it.
-        return ConfigDigests(_digest(base_digests.digest, self._digest).hex(), digests_by_name)
+        digest = mixed_digest(base_digests.digest, self._digest)
+        return ConfigDigests(digest, digests_by_name, migrated_names)

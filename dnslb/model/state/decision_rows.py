@@ -159,6 +159,6 @@ class ConfigDigests:
     digest: str = ""
     """The digest of the whole configuration; "" if no instance has written yet."""
     by_name: Mapping[str, bytes] = field(default_factory=dict)
-    """The digests of each load balancer, in the format of `dnslb.decide.changes.active_config`."""
+    """The digests of each load balancer, in the format of `dnslb.decide.changes.config_digests`."""
     migrated_names: frozenset[str] = frozenset()
     """The keys of ``by_name`` whose digests an earlier release computed, from its own check ids."""

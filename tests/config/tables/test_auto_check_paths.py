@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.config.digests import digest_parts
-from dnslb.decide.changes.active_config import load_balancer_digests
+from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.model.balancers.auto_checks import (
     OK_RANGES,
     AutoCheck,

@@ -13,7 +13,6 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_rows import ConfigDigests
-from dnslb.model.state.stored_state import ActivateConfig
 from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
     IP_A,
@@ -212,7 +211,7 @@ def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> No
     sim.wait(8)
     assert sim.dns(WWW) == (IP_A, IP_B)
     [commit] = sim.pending_commits
-    assert [type(change) for change in commit.changes] == [ActivateConfig]
+    assert [change.replaced for change in commit.changes] == [("active_config",)]
     sim.finish_commits()
     sim.wait(5)
     assert sim.dns(WWW) == ((IP_A, IP_B, IP_C) if voters_agree else (IP_A, IP_C))

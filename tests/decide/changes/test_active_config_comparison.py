@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.decide.changes.active_config import load_balancer_digests
+from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
 from dnslb.election.raft.storage import command_codec, state_machine
@@ -129,7 +129,9 @@ def test_active_config_is_stored_and_replicated() -> None:
     assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
     change = replace_fields(active_config=active_config)
     entry_bytes = command_codec.encode_cmd((change,), proposer="n1", now_wall=1.0)
-    apply_result = state_machine.ReplicatedStateMachine().apply(1, entry_bytes)
+    apply_result = state_machine.ReplicatedStateMachine().apply(
+        1, command_codec.COMMAND_VERSION, entry_bytes
+    )
     assert apply_result.active_config == active_config
     last_change = sim.commits[-1].changes[0]
     assert isinstance(last_change, RecordDecisions)

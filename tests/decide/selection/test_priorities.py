@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.changes.active_config import load_balancer_digests
+from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
