@@ -9,6 +9,7 @@ from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.cname import CNAME
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.grouping import group_pairs
 from dnslb.model.state.decision_settings import Settings
 
 _DIGEST_BYTES = 5
@@ -36,6 +37,15 @@ def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
     }
 
 
+def _check_ids_by_address(lb: LoadBalancer, endpoints: Iterable[Endpoint]) -> dict[str, list[str]]:
+    """Return what identifies the checks of each address: their ids, and the ``options-path``."""
+    ids_by_address = group_pairs((endpoint.address, endpoint.monitor.id) for endpoint in endpoints)
+    if lb.auto_checks.options_path:
+        for server in lb.auto_checks.servers:
+            ids_by_address[server.address].append(lb.auto_checks.options_path)
+    return ids_by_address
+
+
 def load_balancer_digests(lb: LoadBalancer) -> bytes:
     """Return the concatenated digests of a load balancer, stored for the next leader to compare.
 
@@ -43,13 +53,9 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     and one of its priority. Discovered endpoints are represented by their sources, since all
     members use the same discovery results.
     """
-    ids_by_addr: dict[str, list[str]] = {}
     endpoints = _configured_endpoints(lb)
-    for endpoint in endpoints:
-        ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+    ids_by_addr = _check_ids_by_address(lb, endpoints)
     option_paths = (lb.auto_checks.options_path,) if lb.auto_checks.options_path else ()
-    for server in lb.auto_checks.servers:
-        ids_by_addr[server.address] += option_paths
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
     digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
     digests |= {_digest(address, priority) for address, priority in priorities.items()}
@@ -92,13 +98,12 @@ class DigestComparison:
     ) -> None:
         self._active_digests = endpoint_digests(digests)
         self._is_migrated = is_migrated
-        self._monitor_ids_by_addr: dict[str, list[str]] = {}
+        endpoints = (*_configured_endpoints(lb), *lb.found)
+        self._monitor_ids_by_addr = _check_ids_by_address(lb, endpoints)
         fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
-        self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
+        self._priorities = {**fallback, **_priorities(endpoints)}
         self._discovered_addresses = {endpoint.address for endpoint in lb.found}
         self._has_same_sources = bool(sources) and self._has_checks(sources)
-        for endpoint in (*_configured_endpoints(lb), *lb.found):
-            self._monitor_ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
     def _has_checks(self, *facts: object) -> bool:
         """Return whether the active configuration may have these facts, which include checks."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.config.digests import digest_parts
-from dnslb.decide.changes.config_digests import load_balancer_digests
+from dnslb.decide.changes.config_digests import DigestComparison, load_balancer_digests
 from dnslb.model.balancers.auto_checks import (
     OK_RANGES,
     AutoCheck,
@@ -92,3 +92,14 @@ def test_invalid_path_is_one_error_at_its_key(loader: ConfigLoader, key: str, pa
 def test_path_without_a_bare_address_is_a_warning(loader: ConfigLoader) -> None:
     toml = f'[lb."{WWW}"]\nendpoints = ["http://192.0.2.1"]\npath = "/health"'
     assert any("no effect without an auto-detected check" in text for text in loader.warnings(toml))
+
+
+@pytest.mark.parametrize(("path", "is_same"), [("/", True), ("/other", False)])
+def test_same_options_path_is_the_same_check_in_another_configuration(
+    loader: ConfigLoader, path: str, is_same: bool
+) -> None:
+    """Otherwise a leader whose name differs in any setting would hold all its failovers."""
+    (active_lb,) = loader.load(f'{LB}options-path = "/"').loadbalancers
+    (lb,) = loader.load(f'{LB}options-path = "{path}"\nttl = 30').loadbalancers
+    comparison = DigestComparison(load_balancer_digests(active_lb), lb, (), is_migrated=False)
+    assert comparison.has_same_monitors("192.0.2.1") is is_same

@@ -60,6 +60,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
     config = load_test_config(path, *RAFT_ARGS)
     digest_lb = find_symbol(
         "prints_of",
+        "decide.changes.config_digests",
         "decide.changes.active_config",
         "decide.state.active_config",
         "decide.state.precedent",
