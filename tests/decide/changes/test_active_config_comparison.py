@@ -135,7 +135,7 @@ def test_active_config_is_stored_and_replicated() -> None:
     assert apply_result.active_config == active_config
     last_change = sim.commits[-1].changes[0]
     assert isinstance(last_change, RecordDecisions)
-    assert last_change.apply(apply_result.checkpoint).precedent == active_config
+    assert last_change.apply(apply_result).active_config == active_config
 
 
 def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:

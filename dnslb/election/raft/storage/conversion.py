@@ -1,7 +1,7 @@
 """Converts the replicated state of an earlier release, and keeps that for a rollback.
 
 Members of earlier releases could have different rows in some tables. The first leader of this
-release therefore commits its own conversion before any other change (`leadership.md` 5.5).
+release therefore commits its own conversion before any other change (`leadership.md` 5.10).
 """
 
 from __future__ import annotations
