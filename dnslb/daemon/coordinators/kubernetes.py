@@ -58,6 +58,7 @@ class KubernetesCoordinator(Coordinator):
             get_newest_epoch=daemon.get_newest_epoch,
             record_event=daemon.record_event,
             hand_over=self._step_down,
+            is_dry_run=config.dry_run,
         )
         identity = LeaseIdentity(
             namespace=namespace,

@@ -95,6 +95,9 @@ class KubernetesObjectApi(Protocol):
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         """Create an object. Raises `KubernetesConflict` if the name already exists."""
 
+    async def check_create(self, kind: ObjectKind, name: str, payload: Payload) -> None:
+        """Raise the error that `create` would raise, without storing anything."""
+
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         """Replace the payload of ``existing`` by compare-and-swap, preserving its metadata.
 
@@ -143,6 +146,8 @@ class ApiRequest:
     kind: ObjectKind
     namespace: str
     name: str
+    dry_run: bool = False
+    """Whether the server only checks a `create`, and stores nothing."""
 
     @property
     def writes(self) -> bool:
@@ -155,7 +160,7 @@ class ApiRequest:
         namespace = quote(self.namespace, safe="")
         collection_path = f"{resource.path}/namespaces/{namespace}/{resource.plural_name}"
         if self.verb == "create":
-            return collection_path
+            return f"{collection_path}?dryRun=All" if self.dry_run else collection_path
         if self.verb in ("list", "watch"):
             # An RBAC rule with resourceNames allows list and watch only with exactly this field
             # selector.

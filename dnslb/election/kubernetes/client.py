@@ -10,8 +10,9 @@ The election needs these RBAC permissions in the namespace given by -k8s-lock-na
     (core, "")               configmaps                 create
 
 `create` cannot be limited to a name, because the server authorizes it before reading the body. It
-is not needed if both objects already exist. `list` and `watch` name the object in a field selector,
-as a rule with resourceNames requires. Nothing is deleted or patched, and no other object is read.
+is not needed if both objects already exist, except for the backup of a ConfigMap in an earlier
+format. `list` and `watch` name the object in a field selector, as a rule with resourceNames
+requires. Nothing is deleted or patched, and no other object is read.
 """
 
 from __future__ import annotations
@@ -75,6 +76,12 @@ class KubernetesClient:
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         request = ApiRequest("create", kind, self.namespace, name)
         return await self._write(request, encode_create(request, payload))
+
+    async def check_create(self, kind: ObjectKind, name: str, payload: Payload) -> None:
+        request = ApiRequest("create", kind, self.namespace, name, dry_run=True)
+        response = await self._session.request(request, encode_create(request, payload))
+        if response.status != 201:
+            request.raise_failure(response)
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         request = ApiRequest("update", existing.kind, self.namespace, existing.name)

@@ -13,6 +13,10 @@ the confirmation fails, or the write conflicts, or the successor reads what was 
 If the ConfigMap is deleted, emptied or replaced by an earlier copy, the other instances keep the
 newest state that they have seen, and write it back when they take over.
 
+Data in an earlier format is backed up before the first write (`format_backup`). While the API
+server would refuse that backup, or the converted state would be too large, a new replica neither
+becomes ready nor competes for the Lease. That stops a rolling update while an old replica leads.
+
 Another application's data is never overwritten, and nor is data that is unreadable at the takeover.
 A replica that has never seen any state starts empty, and warns if an ownership marker shows that
 there were earlier writes.
@@ -48,6 +52,7 @@ from dnslb.election.kubernetes.configmap_codec import (
     encode_configmap,
 )
 from dnslb.election.kubernetes.error_advice import advice_for_error
+from dnslb.election.kubernetes.format_backup import FormatBackup, backup_needed_for
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import (
     DnslbError,
@@ -99,6 +104,10 @@ class _TermSuperseded(StoreError):
     """A write was abandoned because this instance no longer holds the Lease in the claimed term."""
 
 
+class _ConversionBlocked(StoreError):
+    """The first write in the current format would fail."""
+
+
 @dataclass(frozen=True, slots=True)
 class _Snapshot:
     """The newest known state, and the ConfigMap as it was last read or written."""
@@ -111,6 +120,12 @@ class _Snapshot:
 
     None if it does, or if nothing was ever stored.
     """
+    decoded_from: KubernetesObject | None = None
+    """The version of the ConfigMap that ``state`` was read from; None if this instance wrote it."""
+
+    def needed_backup(self) -> FormatBackup | None:
+        """Return the backup to create before the next write, if ``state`` had an earlier format."""
+        return None if self.decoded_from is None else backup_needed_for(self.decoded_from)
 
     def is_intact_in(self, configmap: KubernetesObject) -> bool:
         """Return whether ``configmap`` still has the data that was last read or written."""
@@ -129,7 +144,7 @@ class KubernetesStateStore:
     ``name`` names both the ConfigMap and the Lease in ``namespace``. ``get_lease`` returns this
     instance's current lease. ``get_newest_epoch`` returns the highest epoch in our ownership
     markers, and is called when a new epoch is chosen. ``hand_over`` releases the Lease with a
-    reason; it is None if there is no elector.
+    reason; it is None if there is no elector. ``is_dry_run`` means that this instance never leads.
     """
 
     def __init__(
@@ -144,6 +159,7 @@ class KubernetesStateStore:
         *,
         record_event: EventRecorder = _ignore_event,
         hand_over: Callable[[str], Awaitable[None]] | None = None,
+        is_dry_run: bool = False,
     ) -> None:
         self._client = client
         self._namespace = namespace
@@ -154,6 +170,7 @@ class KubernetesStateStore:
         self._get_max_epoch = get_newest_epoch
         self._record_event = record_event
         self._hand_over = hand_over
+        self._is_dry_run = is_dry_run
         self._description = f"The ConfigMap {namespace}/{name}"
         self._lock = trio.Lock()
         self._loaded_event = trio.Event()
@@ -185,7 +202,7 @@ class KubernetesStateStore:
             await self._run_check_loop()
 
     async def _load_with_retries(self) -> None:
-        """Retry until the ConfigMap has been read.
+        """Retry until the ConfigMap has been read, and can be converted if it needs that.
 
         An unreachable API server is not an empty state.
         """
@@ -193,16 +210,31 @@ class KubernetesStateStore:
         while True:
             try:
                 async with self._lock:
-                    await self._read_configmap()
+                    snapshot = await self._read_configmap()
+                    if not self._is_dry_run:
+                        await self._check_conversion(snapshot)
                     self._publish_if_changed()
                 self._set_alert(None)
                 return
-            except KubernetesError as error:
+            except (KubernetesError, _ConversionBlocked) as error:
                 failure_count += 1
-                message = f"{self._description} cannot be read. {error}"
+                message = str(error)
+                if isinstance(error, KubernetesError):
+                    message = f"{self._description} cannot be read. {error}"
                 advice = self._next_step(error, f"until then, {_DNS_NOT_UPDATED} by this instance")
                 self._set_alert(("critical", message, advice))
             await trio.sleep(_RETRY_BACKOFF.delay_s(failure_count, random.random()))
+
+    async def _check_conversion(self, snapshot: _Snapshot) -> None:
+        """Check that a state in an earlier format can be backed up, and fits once converted."""
+        if (backup := snapshot.needed_backup()) is None:
+            return
+        try:
+            await backup.check(self._client, self._description)
+            await self._encode_state(snapshot.state)
+        except StoreError as error:
+            message = f"The state of an earlier release cannot be converted. {error}"
+            raise _ConversionBlocked(message) from error.__cause__
 
     async def _watch_configmap(self) -> None:
         """Watch the ConfigMap, and request a check whenever an unknown version appears."""
@@ -364,9 +396,12 @@ class KubernetesStateStore:
         configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
         old_snapshot = self._last_snapshot
         if configmap is None or not configmap.payload:
-            state = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.state
+            known = old_snapshot or _Snapshot(ClaimedState(SavedState(), None), None)
             loss_cause: _LossCause = "deleted" if configmap is None else "emptied"
-            snapshot = _Snapshot(state, configmap, None if state.claim is None else loss_cause)
+            was_stored = known.state.claim is not None
+            snapshot = replace(
+                known, configmap=configmap, loss_cause=loss_cause if was_stored else None
+            )
         elif old_snapshot is not None and old_snapshot.is_intact_in(configmap):
             snapshot = replace(old_snapshot, configmap=configmap)
         else:
@@ -388,9 +423,10 @@ class KubernetesStateStore:
             # application.
             if old_snapshot is None or self._claim is None or not dnslb_entries(obj):
                 raise
-            return _Snapshot(old_snapshot.state, obj, "damaged")
+            return replace(old_snapshot, configmap=obj, loss_cause="damaged")
+        stored_snapshot = _Snapshot(stored_state, obj, decoded_from=obj)
         if old_snapshot is None:
-            return _Snapshot(stored_state, obj)
+            return stored_snapshot
         prev = old_snapshot.state
         if self._claim is None:
             is_current = not stored_state.predates(prev)
@@ -399,7 +435,9 @@ class KubernetesStateStore:
             # response was lost.
             is_newer = stored_state.saved_state.saved_wall > prev.saved_state.saved_wall
             is_current = stored_state == prev or (stored_state.claim == self._claim and is_newer)
-        return _Snapshot(stored_state, obj) if is_current else _Snapshot(prev, obj, "replaced")
+        if is_current:
+            return stored_snapshot
+        return replace(old_snapshot, configmap=obj, loss_cause="replaced")
 
     async def _confirm_lease(self, claim: StateClaim) -> None:
         """Read the Lease, and raise `_TermSuperseded` unless it still matches ``claim``."""
@@ -520,6 +558,8 @@ class KubernetesStateStore:
         wall = max(self._clock.now().wall, snapshot.state.saved_state.saved_wall + 0.001)
         claimed_state = ClaimedState(replace(claimed_state.saved_state, saved_wall=wall), claim)
         payload = await self._encode_state(claimed_state)
+        if (backup := snapshot.needed_backup()) is not None:
+            await backup.create(self._client, self._description)
         self._must_read = True
         if snapshot.loss_cause is not None:
             await self._confirm_lease(claim)
@@ -537,6 +577,12 @@ class KubernetesStateStore:
         self._postpone_probe()
         if snapshot.loss_cause is not None:
             message = f"{self._description} was {snapshot.loss_cause}; rewritten from memory"
+            self._record_event("state-rewritten", message)
+        if backup is not None:
+            message = (
+                f"{self._description} was converted from an earlier format; a rollback needs its "
+                f"backup, the ConfigMap {backup.name}"
+            )
             self._record_event("state-rewritten", message)
 
     def _refuse_immutable(self, configmap: KubernetesObject) -> None:

@@ -23,6 +23,8 @@ class FakeAlerts:
     active_alerts_by_kind: dict[str, tuple[Severity, str]] = field(default_factory=dict)
     next_steps_by_kind: dict[str, str] = field(default_factory=dict)
     raised_alerts: list[tuple[Severity, str]] = field(default_factory=list)
+    raised_event: trio.Event = field(default_factory=trio.Event)
+    """Set by the first alert."""
 
     def put(
         self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str, facts=None
@@ -30,6 +32,7 @@ class FakeAlerts:
         self.active_alerts_by_kind[kind] = (severity, sentence)
         self.next_steps_by_kind[kind] = next_step
         self.raised_alerts.append((severity, kind))
+        self.raised_event.set()
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         self.active_alerts_by_kind.pop(kind, None)
