@@ -32,7 +32,7 @@ def mass_withdrawal(name_count: int, elapsed_s: float = 0.0) -> RecordDecisions:
         GuardState(
             window=WithdrawalWindow(elapsed_s, dict.fromkeys(lb_names, 2), frozenset(lb_addresses)),
             flaps={member: Flaps(3, None, 1.25 + elapsed_s) for member in lb_addresses},
-            lost=dict.fromkeys(lb_addresses, elapsed_s),
+            withdrawal_ages=dict.fromkeys(lb_addresses, elapsed_s),
         ),
         {"": "place"},
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import random
 from pathlib import Path
@@ -18,11 +19,13 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval
-from dnslb.model.state.decision_rows import OwnedRRset
+from dnslb.model.operator_commands import Approval, Pause
+from dnslb.model.state.decision_rows import ConfigDigests, GuardState, OwnedRRset
 from dnslb.model.state.stored_state import State
+from dnslb.model.state.table_rows import AddressOwner, HoldReason
+from dnslb.model.state.tables import diff_tables
 from tests.election.large_decision import mass_withdrawal
-from tests.election.sample_data import STATE_CHANGES
+from tests.election.sample_data import RRSET_KEY, STATE_CHANGES
 from tests.fake_clock import FakeClock
 from tests.state_changes import approve
 
@@ -63,14 +66,41 @@ async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path
 
 def test_changed_discovery_results_are_verified_before_they_are_stored() -> None:
     def state_with(found: dict[str, tuple[Target, ...]]) -> SavedState:
-        return SavedState(State(checkpoint=State(found=found)))
+        return SavedState(State(discovered_endpoints=found))
 
     old_targets = {"a": (Target("192.0.2.1"),), "b": (Target("192.0.2.2"),)}
-    previous = state_with(old_targets)
+    to_bytes(state_with(old_targets))
     valid = state_with(old_targets | {"b": (Target("192.0.2.3"),)})
-    assert from_bytes(to_bytes(valid, previous=previous), "the file") == valid
+    assert from_bytes(to_bytes(valid), "the file") == valid
     with pytest.raises(StoreError):
-        to_bytes(state_with(old_targets | {"b": (Target("192.0.2.3", "80"),)}), previous=previous)
+        to_bytes(state_with(old_targets | {"b": (Target("192.0.2.3", "80"),)}))
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        pytest.param(State(pauses={"": Pause("", "r", "kim", 1.0, math.inf)}), id="infinity"),
+        pytest.param(State(hold_reasons={"1": HoldReason(["192.0.2.1"])}), id="list for a tuple"),
+        pytest.param(State(hold_reasons={1: HoldReason()}), id="key that is no string"),
+        pytest.param(State(address_owners={"192.0.2.1": AddressOwner(None)}), id="wrong type"),
+        pytest.param(State(address_owners={"192.0.2.1": object()}), id="no JSON form"),
+        pytest.param(State(active_config=ConfigDigests("d", {"www": "AAAA"})), id="single value"),
+        pytest.param(State(owned={RRSET_KEY: OwnedRRset("example.org", 60, [])}), id="RRset"),
+        pytest.param(State(guard=GuardState(kept_out=[("www", "192.0.2.1")])), id="guard"),
+    ],
+)
+async def test_value_that_does_not_survive_json_is_refused_and_the_file_is_unchanged(
+    tmp_path: Path, state: State
+) -> None:
+    path, clock = tmp_path / "state.json", FakeClock()
+    store = StateFileStore(path, clock)
+    old_state = await store.propose(STATE_CHANGES)
+    # A refused value must not count as verified at the next attempt.
+    for _ in range(2):
+        with pytest.raises(StoreError, match=r"cannot be written as JSON|error in encoding"):
+            await store.propose((diff_tables(State(), state),))
+    assert await store.read() == old_state
+    assert (await load_state(path, clock))[0] == old_state
 
 
 def test_only_changed_records_are_encoded_and_no_earlier_version_is_cached(monkeypatch) -> None:
@@ -82,7 +112,7 @@ def test_only_changed_records_are_encoded_and_no_earlier_version_is_cached(monke
             RRsetKey("stable.example.org", "A"): OwnedRRset("example.org", 60, ("192.0.2.9",)),
             RRsetKey("www.example.org", "A"): OwnedRRset("example.org", 60, (address,)),
         }
-        state = SavedState(State(checkpoint=State(owned)))
+        state = SavedState(State(owned=owned))
         assert from_bytes(to_bytes(state), "the file") == state
     labels = [call.args[0].name.partition(".")[0] for call in encode_row.call_args_list]
     assert labels == ["stable", "www", "www", "www"]
@@ -99,7 +129,7 @@ def test_records_keep_their_values_and_order_whatever_was_encoded_before() -> No
             owned.pop(key, None)
         if rng.random() < 0.7:
             owned[key] = rng.choice(rrsets)
-        data = to_bytes(SavedState(State(checkpoint=State(owned))))
+        data = to_bytes(SavedState(State(owned=owned)))
         assert [*from_bytes(data, "the file").state.owned.items()] == [*owned.items()]
 
 

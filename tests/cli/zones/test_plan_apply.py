@@ -153,7 +153,9 @@ def test_held_configuration_change_has_the_id_of_its_a_and_aaaa_changes() -> Non
     assert plan_id_of(combined_change) == plan_id_of(ipv4_change, ipv6_change)
 
 
-REJECTED_STATE = OperatorState(dropped={HELD_CHANGE.id: Approval(HELD_CHANGE.id, "kim", NOW_WALL)})
+REJECTED_STATE = OperatorState(
+    rejections={HELD_CHANGE.id: Approval(HELD_CHANGE.id, "kim", NOW_WALL)}
+)
 FOLLOWER_VIEW = ClusterView("follower", 3, ("other", ""), ())
 LEADERLESS_VIEW = ClusterView("candidate", 3, None, ())
 

@@ -11,7 +11,6 @@ from trio.testing import MockClock
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
-    ADDITIONS_KEY,
     CLAIM_KEY,
     JSON_KEY,
     XZ_KEY,
@@ -38,7 +37,6 @@ from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,
     DRAIN,
-    FACTS,
     PAUSE,
     PublishedStates,
     running_store,
@@ -454,37 +452,25 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     }
     withdrawal_ages = {member: rng.random() * 600 for member in decisions.guard.withdrawal_ages}
     decisions = replace(
-        decisions, guard=replace(decisions.guard, flaps=flaps_by_lb_address, lost=withdrawal_ages)
+        decisions,
+        guard=replace(decisions.guard, flaps=flaps_by_lb_address, withdrawal_ages=withdrawal_ages),
     )
     data = encode_configmap(ClaimedState(SavedState(State().apply(decisions)), None), "It")
     configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
-    decoded_checkpoint = decode_configmap(configmap, "It", NAMESPACE).saved_state.state.checkpoint
-    assert decoded_checkpoint.owned == decisions.owned
-    assert decoded_checkpoint.guard.window == decisions.guard.window
-    assert len(decoded_checkpoint.guard.flaps) == 20_000
+    decoded_state = decode_configmap(configmap, "It", NAMESPACE).saved_state.state
+    assert decoded_state.owned == decisions.owned
+    assert decoded_state.guard.window == decisions.guard.window
+    assert len(decoded_state.guard.flaps) == 20_000
     assert all(
-        abs(decoded_checkpoint.guard.withdrawal_ages[member] - age_s) <= 0.5
+        abs(decoded_state.guard.withdrawal_ages[member] - age_s) <= 0.5
         for member, age_s in withdrawal_ages.items()
     )
-
-
-@pytest.mark.slow
-def test_facts_that_do_not_fit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dnslb.election.kubernetes.configmap_codec.STATE_BYTES_MAX", 4096)
-    rng = random.Random(2)
-    (row,) = FACTS.updated.active_names.values()
-    facts = State(active_names={rng.randbytes(20).hex(): row for _ in range(300)})
-    saved_state = SavedState(replace(state_after(DRAIN), facts=facts))
-    data = encode_configmap(ClaimedState(saved_state, None), "It")
-    configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
-    assert decode_configmap(configmap, "It", NAMESPACE).saved_state.state == state_after(DRAIN)
 
 
 @pytest.mark.slow
 async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
     store_harness: ConfigMapStoreHarness,
 ) -> None:
-    """Releases that do not know the packed format refuse it, so it is used only while needed."""
     decisions = mass_withdrawal(4_000)
     guard = replace(decisions.guard, flaps={m: Flaps(3, None, 12.0) for m in decisions.guard.flaps})
     decisions = replace(decisions, guard=guard)
@@ -509,11 +495,7 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         assert await holder.store.propose((shrink_command,)) == state_after(
             DRAIN, decisions, shrink_command
         )
-        assert stored_configmap(store_harness)["data"].keys() == {
-            JSON_KEY,
-            CLAIM_KEY,
-            ADDITIONS_KEY,
-        }
+        assert stored_configmap(store_harness)["data"].keys() == {JSON_KEY, CLAIM_KEY}
 
 
 @pytest.mark.slow

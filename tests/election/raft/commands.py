@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.election.raft.storage.command_codec import (
+    ReplicatedChange,
+    decode_change,
+    decode_command,
+)
 from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.model.operator_commands import Pause
@@ -29,3 +34,7 @@ async def expect_command_refused(daemon: RaftDaemon, *args: str) -> str:
 
 async def propose_pause(leader: RaftDaemon, scope: str) -> None:
     await leader.member.store.propose((set_pause(Pause(scope, "why", "kim", 1.0)),))
+
+
+def decode_changes(command: bytes) -> tuple[ReplicatedChange, ...]:
+    return tuple(decode_change(kind, payload) for kind, payload in decode_command(command).changes)

@@ -5,12 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 from trio.testing import MockClock
 
 from dnslb.election.raft.storage import backup
 from dnslb.election.state_codec import from_bytes
 from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply
+from dnslb.model.state.decision_rows import GuardState
+from dnslb.model.state.stored_state import RecordDecisions
 from tests.election.raft.commands import propose_pause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
@@ -67,3 +70,21 @@ async def test_member_that_lags_behind_the_barrier_reports_that_it_may_be_stale(
 
         result = await backup.take_backup(member.node, member.machine, commit_far_ahead)
         assert "a did not catch up with the leader" in (result.stale_reason or "")
+
+
+async def test_guard_ages_are_current_if_their_anchor_is_older_than_the_last_decision(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    withdrawn = ("www.example.org", "192.0.2.1")
+    async with raft_cluster(tmp_path) as (_, daemon_a):
+        await propose_pause(daemon_a, "old")
+        for age_s in (5.0, 45.0):
+            guard = GuardState(withdrawal_ages={withdrawn: age_s})
+            await daemon_a.member.store.propose((RecordDecisions({}, guard),))
+            await trio.sleep(40)
+        assert daemon_a.member.machine.guard_reference_age_s == 40.0
+        saved_state = from_bytes((await daemon_a.member.take_backup()).data, "backup")
+        elapsed_s = saved_state.guard_age_s(daemon_a.clock.now().wall)
+    assert saved_state.state.guard.withdrawal_ages[withdrawn] + elapsed_s == pytest.approx(
+        85, abs=1
+    )

@@ -9,10 +9,10 @@ import pytest
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.storage import decision_diff
-from dnslb.election.raft.storage.command_codec import encode_cmd
+from dnslb.election.raft.storage.command_codec import COMMAND_VERSION, encode_cmd
 from dnslb.election.raft.storage.decision_diff import AGE_TOLERANCE_S, DecisionStep
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
-from dnslb.errors import InvalidValue
+from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_rows import (
@@ -75,7 +75,7 @@ def record_in_steps(
         for step in machine.as_diff(decisions).split(now_wall)
     ]
     for step in steps:
-        machine.apply(3, step)
+        machine.apply(3, COMMAND_VERSION, step)
     return [len(step) for step in steps]
 
 
@@ -123,8 +123,8 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
             guard_memory(7),
             flaps={LB_ADDRESS_A: Flaps(3, 1.0, 0.0), LB_ADDRESS_B: Flaps(2, None, 10.0)},
         ),
-        replace(guard_memory(7), lost={LB_ADDRESS_B: 0.0}),
-        replace(guard_memory(7), lost={LB_ADDRESS_A: 12.0 + 2 * AGE_TOLERANCE_S}),
+        replace(guard_memory(7), withdrawal_ages={LB_ADDRESS_B: 0.0}),
+        replace(guard_memory(7), withdrawal_ages={LB_ADDRESS_A: 12.0 + 2 * AGE_TOLERANCE_S}),
         replace(guard_memory(7), kept_out=frozenset({LB_ADDRESS_A, LB_ADDRESS_B})),
     ],
 )
@@ -142,7 +142,7 @@ def test_applying_the_delta_yields_the_new_guard_state(
 
 def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
     machine = machine_with_guard(guard_memory())
-    new_memory = replace(guard_memory(7), lost={LB_ADDRESS_A: 12.0, LB_ADDRESS_B: 0.0})
+    new_memory = replace(guard_memory(7), withdrawal_ages={LB_ADDRESS_A: 12.0, LB_ADDRESS_B: 0.0})
     owned_rrsets = {
         RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))
     }
@@ -170,7 +170,9 @@ def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
     assert (restored_machine.guard_wall, now(restored_machine)) == (57.0, guard_memory(7))
     for replica in (machine, restored_machine):
         record_in_steps(
-            replica, RecordDecisions({}, replace(guard_memory(9), lost={LB_ADDRESS_B: 1.0})), 59.0
+            replica,
+            RecordDecisions({}, replace(guard_memory(9), withdrawal_ages={LB_ADDRESS_B: 1.0})),
+            59.0,
         )
     assert restored_machine.save()() == machine.save()()
 
@@ -179,8 +181,8 @@ def test_delta_based_on_an_outdated_decision_is_refused() -> None:
     machine = machine_with_guard(guard_memory())
     stale_diff = machine.as_diff(RecordDecisions({}, guard_memory(9)))
     record_in_steps(machine, RecordDecisions({}, guard_memory(8)), 58.0)
-    with pytest.raises(InvalidValue, match="computed from an outdated version"):
-        machine.apply(5, encode_cmd((stale_diff,), proposer="a", now_wall=59.0))
+    with pytest.raises(CommandRefused, match="computed from an outdated version"):
+        machine.apply(5, COMMAND_VERSION, encode_cmd((stale_diff,), proposer="a", now_wall=59.0))
     assert now(machine) == guard_memory(8)
 
 
@@ -196,10 +198,10 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     record_in_steps(machine, RecordDecisions(dict(owned_rrsets), GuardState(), {"": "old"}), 50.0)
 
     def zones_at(location: str) -> set[str]:
-        checkpoint = machine.state.checkpoint
-        default_location = checkpoint.places.get("")
-        zones = {rrset.zone for rrset in checkpoint.owned.values()}
-        return {zone for zone in zones if checkpoint.places.get(zone, default_location) == location}
+        locations = machine.state.zone_locations
+        default_location = locations.get("")
+        zones = {rrset.zone for rrset in machine.state.owned.values()}
+        return {zone for zone in zones if locations.get(zone, default_location) == location}
 
     for decisions, allowed_zones in (
         # Moved: nothing is known to be ours there yet. Then x is, and y is not.
@@ -208,7 +210,7 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
         (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardState(), {"y": ""}), "x"),
     ):
         for step in machine.as_diff(decisions).split(60.0):
-            machine.apply(3, encode_cmd((step,), proposer="a", now_wall=60.0))
+            machine.apply(3, COMMAND_VERSION, encode_cmd((step,), proposer="a", now_wall=60.0))
             assert zones_at("new") <= set(allowed_zones)
     assert zones_at("new") == {"x"}
 
@@ -240,7 +242,7 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     steps = list(machine.as_diff(decisions).split(60.0))
     assert len(steps) > 20
     for step in steps:
-        machine.apply(3, encode_cmd((step,), proposer="a", now_wall=60.0))
+        machine.apply(3, COMMAND_VERSION, encode_cmd((step,), proposer="a", now_wall=60.0))
         successor_guard, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
         successor_guard.restore(
             machine.state.guard, machine.guard_reference_age_s + 3, takeover_time
