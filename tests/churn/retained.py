@@ -44,7 +44,7 @@ _SMALL_LIMITS = {
         RaftSettings, compact_after=RAFT_ENTRIES_PER_SNAPSHOT, keep_entries=10
     ),
     "dnslb.model.caches.SPARE_ENTRIES_MAX": 4,
-    "dnslb.model.operator_commands.HISTORY_MAX": 8,
+    "dnslb.model.state.stored_state.HISTORY_MAX": 8,
     "dnslb.verify.answer_history.SPARE_ENTRIES_MAX": 4,
 }
 """With these, the bounded histories are full before the first count."""

@@ -69,7 +69,7 @@ class PlatformSim:
         clock = Clock()
         self.reader = NameReader(clock, HostTrackers(make_resolver, clock), KubeconfigSelector())
         self.reader._sources = dict(zip(self._keys, self.sources, strict=True))
-        self._tracker = ReportTracker(self._keys[0], self.sim.state.discovered_endpoints)
+        self._tracker = ReportTracker(self._keys[0], self.sim.state.declarations)
 
     async def run(self, seconds: int, step_s: int = 2) -> None:
         for _ in range(0, seconds, step_s):
@@ -83,7 +83,7 @@ class PlatformSim:
         state = self.sim.state
         reserved = {name: row.namespace for name, row in state.reservations.items()}
         changes = await self.reader.read_changes(
-            self.sim.settings, state.discovered_endpoints, None, OwnershipEvidence(reserved)
+            self.sim.settings, state.discovered, None, OwnershipEvidence(reserved)
         )
         self.sim.feed(EndpointsDiscovered(changes, self.reader.readable_sources))
 

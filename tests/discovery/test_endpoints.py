@@ -14,6 +14,7 @@ from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.discovery.file_sd.target_file import TargetFile, parse_endpoints
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
@@ -66,9 +67,12 @@ class DiscoveryHarness:
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.results: list[DiscoveredTargets] = []
 
-    def _apply_result(self, targets_by_source: DiscoveredTargets) -> None:
-        self.results.append(targets_by_source)
-        self.discovery.use_stored({**self.discovery.targets, **targets_by_source})
+    def _apply_result(self, discovered: Discovered) -> None:
+        self.results.append(discovered.endpoints)
+        self.store(discovered.endpoints)
+
+    def store(self, targets_by_source: DiscoveredTargets) -> None:
+        self.discovery.use_stored(Discovered({**self.discovery.targets, **targets_by_source}))
 
     def discovered_hosts(self, source: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.targets.get(source, ())}
@@ -129,7 +133,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     alert: str,
 ) -> None:
     harness = DiscoveryHarness(NAME, name="*.provider.example")
-    harness.discovery.use_stored({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
+    harness.store({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
     harness.down_addresses = {IP_B}
     harness.resolver.addresses_by_name = {
         NAME: (IP_A,),
@@ -219,9 +223,7 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
 async def test_new_leader_starts_from_current_discovered_endpoints(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discovery_harness.discovery.use_stored(
-        {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
-    )
+    discovery_harness.store({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
     discovery_harness.resolver.addresses_by_name[NAME] = (IP_B,)
     discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
@@ -403,7 +405,7 @@ async def test_too_many_addresses_change_nothing(
 async def lapse_lease(harness: DiscoveryHarness, stored_meanwhile: DiscoveredTargets) -> None:
     harness.discovery.set_leading(False)
     await trio.sleep(1)
-    harness.discovery.use_stored({**harness.discovery.targets, **stored_meanwhile})
+    harness.store(stored_meanwhile)
     harness.discovery.set_leading(True)
     await trio.sleep(61)
 

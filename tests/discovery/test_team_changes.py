@@ -13,7 +13,7 @@ from dnslb.discovery.kubernetes.source_url import parse_url
 from dnslb.discovery.names.waiting_claims import CLAIMS_BYTES_MAX, claim_changes
 from dnslb.errors import KubernetesRefusal
 from dnslb.incidents.resolution import unresolved_reason
-from dnslb.model.balancers.discovered_names import CLAIMED, DECLARED
+from dnslb.model.balancers.discovered_names import Discovered
 from tests.discovery.platform_sim import IP_A, IP_B, WEB, PlatformSim, make_object
 from tests.doubles.name_tables import FRA_SOURCE, make_declaration, make_name_table
 
@@ -114,7 +114,7 @@ async def test_page_outlasts_a_restart_with_unreadable_sources_and_ends_with_the
     assert platform.sim.command("release", WEB).ok
     await platform.run(20)
     assert (platform.sim.dns(WEB), platform.pages) == ((IP_A,), [])
-    assert list(platform.sim.state.discovered_endpoints) == [DECLARED + WEB]
+    assert (list(platform.sim.state.declarations), platform.sim.state.claims) == ([WEB], {})
 
 
 @pytest.mark.slow
@@ -124,13 +124,13 @@ async def test_reserved_name_that_is_no_longer_claimed_does_not_page():
     for source in platform.sources:
         source.objects = []
     await platform.run(4)
-    assert (platform.pages, platform.sim.state.discovered_endpoints) == ([], {})
+    assert (platform.pages, platform.sim.state.discovered) == ([], Discovered())
 
 
 def test_claim_beyond_the_limit_displaces_no_smaller_one():
     small = make_declaration(FRA_SOURCE, IP_A)
     claims = {"a": (small._replace(path="/" * CLAIMS_BYTES_MAX),), "b": (small,)}
-    assert list(claim_changes(claims, {}, claims, ())) == [f"{CLAIMED}b"]
+    assert list(claim_changes(claims, {}, claims, ())) == ["b"]
 
 
 async def test_copy_is_named_to_the_operator_but_not_to_the_owner():

@@ -8,7 +8,7 @@ import trio
 
 from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery.endpoints import EndpointDiscovery
-from dnslb.model.balancers.discovered_names import decode_declarations, stored_names
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
@@ -30,6 +30,7 @@ class NameDiscoveryHarness:
         )
         self.configure(*tables)
         self.reports = []
+        self.stored = Discovered()
         self.down_addresses_by_name = {}
         self.stores_reports = True
         # The addresses of each host name. A string fails the lookup, and None never returns.
@@ -53,24 +54,21 @@ class NameDiscoveryHarness:
                 self.store(discoveries)
 
     def store(self, discoveries):
-        targets_by_source = {**self.discovery.targets, **discoveries}
-        self.discovery.use_stored(
-            {source: targets for source, targets in targets_by_source.items() if targets}
-        )
+        self.stored = (self.stored | discoveries).without_empty_rows()
+        self.discovery.use_stored(self.stored)
 
     def declarations(self, label):
-        rows_by_label = {
-            name.partition(".")[0]: targets
-            for name, targets in stored_names(self.discovery.targets)
+        declarations_by_label = {
+            name.partition(".")[0]: entries for name, entries in self.stored.declarations.items()
         }
-        return decode_declarations(rows_by_label.get(label, ()))
+        return declarations_by_label.get(label, ())
 
     @property
     def addresses_by_label(self):
         """The stored addresses, by the first label of each name."""
         return {
-            name.partition(".")[0]: sorted(target.host for target in targets if target.host)
-            for name, targets in stored_names(self.discovery.targets)
+            name.partition(".")[0]: sorted(t.host for entry in entries for t in entry.targets)
+            for name, entries in self.stored.declarations.items()
         }
 
     def alert_texts(self, kind=""):

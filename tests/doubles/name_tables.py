@@ -6,10 +6,9 @@ from dnslb.config.tables.endpoint_sources import read_sources
 from dnslb.decide.steps import run_to_completion
 from dnslb.discovery.names.admission import TableAdmission
 from dnslb.model.balancers.discovered_names import (
-    DECLARED,
     Declaration,
+    Discovered,
     NameTable,
-    encode_declarations,
     source_id,
 )
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
@@ -42,7 +41,7 @@ def make_declaration(source_url, *addresses, namespace="shop", name="web", path=
 
 def stored_declarations(name, *declarations):
     """Return a name's declarations as they are stored; without any, the name is undeclared."""
-    return {DECLARED + name: encode_declarations(declarations)}
+    return Discovered(declarations={name: declarations})
 
 
 def admit_once(table, stored_by_name, readings):

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.health.claimed_names import claimed_names
-from dnslb.decide.state.undeclared_names import Tombstone
+from dnslb.decide.state.undeclared_names import UndeclaredNames
 from dnslb.discovery.kubernetes import declaring_objects
 from tests.generated.page_mutations import Mutation, count_undetected
 from tests.generated.scenario import Name, Scenario, Step
@@ -18,7 +18,7 @@ from tests.generated.scenario import Name, Scenario, Step
 _ADMISSION_MODULE = "dnslb.discovery.names.admission"
 _UNDECLARED_MODULE = "dnslb.decide.state.undeclared_names"
 _original_decode = declaring_objects._decode_declaration
-_original_tombstone_encode = Tombstone.encode
+_original_tombstone_changes = UndeclaredNames.tombstone_changes_for
 NAME_A, NAME_B = "a.apps.example.org", "b.apps.example.org"
 SCENARIO = Scenario(
     1,
@@ -40,6 +40,11 @@ def _decode_without_bad_path(source, raw_json, blank):
     return _original_decode(source, bytes(raw_json).replace(rb"no path\r\n", b""), blank)
 
 
+def _tombstones_without_approval(*args):
+    changes = _original_tombstone_changes(*args)
+    return {name: row and row._replace(needs_approval=False) for name, row in changes.items()}
+
+
 MUTATIONS = {
     "all namespaces are merged": Mutation(
         f"{_ADMISSION_MODULE}._belongs_to", lambda *_: True, "rival"
@@ -54,8 +59,8 @@ MUTATIONS = {
         f"{_UNDECLARED_MODULE}.UndeclaredNames._remaining_s", lambda *_: 0.0, "has not passed"
     ),
     "a mass deletion is not held": Mutation(
-        f"{_UNDECLARED_MODULE}.Tombstone.encode",
-        lambda tombstone: _original_tombstone_encode(tombstone._replace(needs_approval=False)),
+        f"{_UNDECLARED_MODULE}.UndeclaredNames.tombstone_changes_for",
+        _tombstones_without_approval,
         "nobody approved",
     ),
 }

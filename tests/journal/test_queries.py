@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from msgspec import structs
 
 from dnslb.control.history.availability import merge_health, summarize_health
 from dnslb.control.history.queries import HistoryQueries
@@ -29,6 +30,7 @@ from dnslb.journal import files as files_module
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import read_lines
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
@@ -290,8 +292,8 @@ def test_unconfirmed_write_is_resolved_from_later_zone_contents(
     else:
         sim.feed(LeaseChanged(None))
         actual_rrset = OwnedRRset("example.org", 60, sim.dns(NAME))
-        checkpoint = replace(sim.state.checkpoint, owned={RRsetKey(NAME, "A"): actual_rrset})
-        sim.feed(StateLoaded(replace(sim.state, checkpoint=checkpoint), 0.0))
+        state = structs.replace(sim.state, owned={RRsetKey(NAME, "A"): actual_rrset})
+        sim.feed(StateLoaded(state, 0.0))
     (withdrawal,) = [
         change for change in JournalArchive(tmp_path).changes(0) if len(change.after) == 2
     ]
@@ -466,7 +468,7 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     )
     sim = ControllerSim(settings(make_balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
     attach_recorder(sim, tmp_path).start()
-    sim.feed(EndpointsDiscovered({"b.example": (Target("192.0.2.2"),)}))
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={"b.example": (Target("192.0.2.2"),)})))
     sim.vote_all("up")
     sim.wait(5)
     (file,) = list_journal_files(tmp_path)

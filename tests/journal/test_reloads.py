@@ -13,6 +13,7 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay_journal
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.outage import simulate_outage
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.monitor import Monitor
@@ -46,7 +47,11 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
             sim.settings = CONFIGURATIONS[name]
             sim.feed(SettingsChanged(sim.settings))
             if is_discovered:
-                sim.feed(EndpointsDiscovered({SOURCE_PATH: (Target("192.0.2.2", 80),)}))
+                sim.feed(
+                    EndpointsDiscovered(
+                        Discovered(endpoints={SOURCE_PATH: (Target("192.0.2.2", 80),)})
+                    )
+                )
             sim.vote_all("up")
             sim.wait(5)
             wall_times.append(sim.now.wall)

@@ -85,13 +85,13 @@ def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released()
     discover_addresses(leader, "192.0.2.1")
     report_responses(leader, {"192.0.2.1": ("200", "200")})
     leader.wait(5)
-    stored = leader.state.checkpoint
-    assert stored.checks
-    assert stored.found
+    stored = leader.state
+    assert stored.auto_checks
+    assert stored.discovered_endpoints
 
     sim = take_over(follower, leader)
-    assert sim.state.auto_checks == stored.checks
-    assert sim.state.discovered_endpoints == stored.found
+    assert sim.state.auto_checks == stored.auto_checks
+    assert sim.state.discovered_endpoints == stored.discovered_endpoints
 
     assert sim.command("release", API).ok
     assert sim.command("release", WWW).ok

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.decide.guard.withdrawal_guard import held_change_id
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, OperatorState
+from dnslb.model.operator_commands import Approval
 from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -34,7 +34,7 @@ def upgraded_sim(
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")
     lbs = (make_balancer(name, IP_A, IP_B, ttl=TTL) for name in (WWW, API))
-    stored_state = State(operator=OperatorState(dropped={change_id: rejection}))
+    stored_state = State(rejections={change_id: rejection})
     sim = ControllerSim(settings(*lbs, **options), state=stored_state)
     sim.publish(WWW, *published_addresses, ttl=ttl)
     sim.publish(API, IP_A, IP_B, ttl=3600)

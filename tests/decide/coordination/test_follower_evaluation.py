@@ -52,20 +52,13 @@ def make_follower() -> ControllerSim:
     return follower
 
 
-def with_facts(state: State, **tables: object) -> State:
-    return replace(state, facts=structs.replace(state, **tables))
-
-
 def test_changed_record_evaluates_only_its_name(evaluated: list[str]) -> None:
     follower = make_follower()
-    checkpoint = follower.state.checkpoint
     key = RRsetKey(NAMES[1], "A")
-    owned = {**checkpoint.owned, key: replace(checkpoint.owned[key], values=(A,))}
+    owned = {**follower.state.owned, key: replace(follower.state.owned[key], values=(A,))}
     evaluated.clear()
 
-    follower.feed(
-        StateLoaded(replace(follower.state, checkpoint=replace(checkpoint, owned=owned)), 0)
-    )
+    follower.feed(StateLoaded(structs.replace(follower.state, owned=owned), 0))
 
     assert evaluated == [NAMES[1]]
     assert follower.status.loadbalancers[NAMES[1]].published == (A,)
@@ -79,7 +72,7 @@ def test_watchdog_timer_evaluates_no_name(evaluated: list[str], table: str, key:
     evaluated.clear()
     rows = {key: StoredTimer(follower.now.wall, 5.0)}
 
-    follower.feed(StateLoaded(with_facts(follower.state, **{table: rows}), 0))
+    follower.feed(StateLoaded(structs.replace(follower.state, **{table: rows}), 0))
 
     assert evaluated == []
 
@@ -88,7 +81,7 @@ def test_watchdog_timer_evaluates_no_name(evaluated: list[str], table: str, key:
     "guard",
     [
         GuardState(flaps={(NAMES[2], A): Flaps(3, 1.0, 1.0)}),
-        GuardState(lost={(NAMES[2], A): 1.0}),
+        GuardState(withdrawal_ages={(NAMES[2], A): 1.0}),
         GuardState(kept_out=frozenset({(NAMES[2], A)})),
     ],
     ids=["flapping", "withdrawn", "manual failback"],
@@ -97,10 +90,9 @@ def test_entry_of_the_guard_evaluates_only_its_name(
     evaluated: list[str], guard: GuardState
 ) -> None:
     follower = make_follower()
-    checkpoint = replace(follower.state.checkpoint, guard=guard)
     evaluated.clear()
 
-    follower.feed(StateLoaded(replace(follower.state, checkpoint=checkpoint), 0))
+    follower.feed(StateLoaded(structs.replace(follower.state, guard=guard), 0))
 
     assert evaluated == [NAMES[2]]
 
@@ -109,7 +101,9 @@ def test_any_other_change_evaluates_all_names(evaluated: list[str]) -> None:
     follower = make_follower()
     evaluated.clear()
 
-    follower.feed(StateLoaded(with_facts(follower.state, active_names={NAMES[0]: ActiveName()}), 0))
+    follower.feed(
+        StateLoaded(structs.replace(follower.state, active_names={NAMES[0]: ActiveName()}), 0)
+    )
 
     assert evaluated == NAMES
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
@@ -30,7 +31,7 @@ NODES = tuple(f"198.51.100.{i}" for i in (1, 2, 3, 4))
 def declare(sim, names, *addresses, standby=(STANDBY_IP,)):
     declarations = [make_declaration(FRA_SOURCE, *addresses)] if addresses else []
     declarations += [make_declaration(STANDBY_SOURCE, *standby)] if standby else []
-    found = {}
+    found = Discovered()
     for name in names:
         found |= stored_declarations(name, *declarations)
     sim.feed(EndpointsDiscovered(found))

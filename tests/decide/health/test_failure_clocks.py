@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled, SettingsChanged
 from dnslb.decide.health.failure_clocks import address_states
+from dnslb.model.state.tables import RowChange
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
@@ -174,7 +175,7 @@ def test_normal_failover_stores_no_clock():
     sim.wait(70)
     assert sim.dns(WWW) == (B,)
     changes = [change for commit in sim.commits for change in commit.changes]
-    assert not [c for c in changes if isinstance(c, RecordFacts) and "failures" in c.table_names]
+    assert not [c for c in changes if isinstance(c, RowChange) and c.updated.failures]
 
 
 def test_unknown_health_pauses_up_after():

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import SettingsChanged, StateLoaded
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure
-from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.state.discovery_setup import (
     IP_A,
@@ -259,7 +259,7 @@ def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None
     discover_addresses(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(15)
-    sim.state = State(checkpoint=sim.state.checkpoint)
+    sim.state = structs.replace(sim.state, discovered_endpoints={})
     assert restart_controller(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)
 
 

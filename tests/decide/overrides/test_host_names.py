@@ -11,6 +11,7 @@ import pytest
 from dnslb.config.load import load_config
 from dnslb.control.serializers import endpoint_chunks
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
@@ -25,7 +26,11 @@ def with_host(name: str) -> LoadBalancer:
 
 
 def resolve_to(sim: ControllerSim, *addresses: str) -> ControllerSim:
-    sim.feed(EndpointsDiscovered({HOST: tuple(Target(a, name=HOST) for a in addresses)}))
+    sim.feed(
+        EndpointsDiscovered(
+            Discovered(endpoints={HOST: tuple(Target(a, name=HOST) for a in addresses)})
+        )
+    )
     return settle(sim)
 
 

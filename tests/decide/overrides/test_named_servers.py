@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.controller_sim import make_balancer, make_endpoint
@@ -100,7 +101,9 @@ def test_drain_outlasts_a_start_with_an_invalid_group(drained):
 def test_drain_covers_a_discovered_address(drained):
     source = EndpointSource("pool.example.net", (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     reload(drained, BOTH, replace(BOTH, name=API, endpoints=(), sources=(source,)))
-    drained.feed(EndpointsDiscovered({source.place: tuple(map(Target, WEB1 + WEB2))}))
+    drained.feed(
+        EndpointsDiscovered(Discovered(endpoints={source.place: tuple(map(Target, WEB1 + WEB2))}))
+    )
     assert published(settle(drained), API) == {*WEB2}
 
 

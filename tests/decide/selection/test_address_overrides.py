@@ -11,6 +11,7 @@ from dnslb.control.serializers import active_command_messages, override_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
@@ -295,10 +296,10 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
         return replace(www_lb(), sources=(source,))
 
     sim = start_sim(discovering_lb("old.example.net.", 80))
-    sim.feed(EndpointsDiscovered({"old.example.net.": (Target(IP_2),)}))
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={"old.example.net.": (Target(IP_2),)})))
     assert vote_and_settle(sim).command("drain", IP_2).ok
     reload(sim, discovering_lb("new.example.net.", 8080))
-    sim.feed(EndpointsDiscovered({"new.example.net.": (Target(IP_2),)}))
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={"new.example.net.": (Target(IP_2),)})))
     assert sim.status.loadbalancers[WWW].total == 2
     assert vote_and_settle(sim).dns(WWW) == vote_and_settle(sim, IP_1).dns(WWW) == (IP_1,)
 

@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.views.status import EndpointView
@@ -22,10 +23,10 @@ def edge_lb(**policy: object) -> LoadBalancer:
 
 def report_nodes(sim: ControllerSim, *addresses: str, cordoned_ips: tuple[str, ...] = ()) -> None:
     targets = (
-        Target(ip).as_cordoned(f"node-{ip[-1]}") if ip in cordoned_ips else Target(ip)
+        Target(ip, cordoned_node=f"node-{ip[-1]}") if ip in cordoned_ips else Target(ip)
         for ip in addresses
     )
-    sim.feed(EndpointsDiscovered({SOURCE: tuple(targets)}))
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={SOURCE: tuple(targets)})))
 
 
 def published_ips(sim: ControllerSim) -> tuple[str, ...]:
@@ -194,11 +195,11 @@ def test_node_that_joins_cordoned_does_not_add_an_ip_version() -> None:
 def test_cordoned_primaries_do_not_prevent_a_failover_to_the_standby() -> None:
     sim = ControllerSim(settings(edge_lb(min_published=2))).start()
     primaries, standby = (Target(IP_A), Target("2001:db8::1")), Target(IP_B, priority=1)
-    sim.feed(EndpointsDiscovered({SOURCE: (*primaries, standby)}))
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={SOURCE: (*primaries, standby)})))
     sim.vote_all("up")
     sim.wait(5)
-    cordoned_targets = (target.as_cordoned("node-1") for target in primaries)
-    sim.feed(EndpointsDiscovered({SOURCE: (*cordoned_targets, standby)}))
+    cordoned_targets = (target._replace(cordoned_node="node-1") for target in primaries)
+    sim.feed(EndpointsDiscovered(Discovered(endpoints={SOURCE: (*cordoned_targets, standby)})))
     assert published_ips(sim) == (IP_B,)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
@@ -22,4 +23,8 @@ def discovering_balancer(
 
 
 def discover_addresses(sim: ControllerSim, *addresses: str, source: str = SOURCE_HOST) -> None:
-    sim.feed(EndpointsDiscovered({source: tuple(Target(address) for address in addresses)}))
+    sim.feed(
+        EndpointsDiscovered(
+            Discovered(endpoints={source: tuple(Target(address) for address in addresses)})
+        )
+    )

@@ -10,7 +10,6 @@ from dnslb.decide.events_and_actions import (
     LeaseChanged,
     SettingsChanged,
 )
-from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.name_tables import (
@@ -84,7 +83,7 @@ def test_commit_that_failed_under_an_earlier_lease_delays_no_declaration():
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease()))
     sim.feed(EndpointsDiscovered(found))
-    assert sim.state.discovered_endpoints == found
+    assert sim.state.discovered == found
 
 
 def test_configured_name_wins_at_once():
@@ -125,7 +124,7 @@ def test_declarations_outlast_their_table_only_for_names_with_records():
     )
     sim.feed(SettingsChanged(settings(make_balancer("www.example.org", IP_C))))
     sim.wait(5)
-    assert list(sim.state.discovered_endpoints) == [DECLARED + WEB_NAME]
+    assert list(sim.state.declarations) == [WEB_NAME]
 
 
 def test_active_configuration_has_the_table_and_not_its_names():

@@ -11,6 +11,7 @@ from dnslb.decide.events_and_actions import (
     UseEndpoints,
 )
 from dnslb.decide.state import name_reservations
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.current_time import Now
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
@@ -55,7 +56,7 @@ def test_admission_learns_of_the_removal_and_the_reservation_together():
     sim = new_sim()
     declare(sim)
     (action,) = [a for a in declare(sim, namespace=None) if isinstance(a, UseEndpoints)]
-    assert (action.found, [*action.reservations]) == ({}, [WEB])
+    assert (action.found, [*action.reservations]) == (Discovered(), [WEB])
 
 
 def test_reservation_expires_after_ten_minutes_and_admission_is_told():
@@ -72,7 +73,7 @@ def test_restart_neither_ends_nor_renews_it(downtime_s, left_s):
     old_sim = reserved_sim()
     now = Now(50.0, 50.0, old_sim.now.wall + downtime_s)
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state, now=now)
-    sim.start().feed(EndpointsDiscovered({}, (FRA_SOURCE,)))
+    sim.start().feed(EndpointsDiscovered(readable=(FRA_SOURCE,)))
     sim.wait(left_s - 2)
     assert reserved(sim)
     sim.wait(4)
@@ -88,10 +89,10 @@ def test_step_of_the_wall_clock_does_not_end_it():
 
 def test_it_lasts_while_a_source_cannot_be_read():
     sim = reserved_sim()
-    sim.feed(EndpointsDiscovered({}, ()))
+    sim.feed(EndpointsDiscovered(readable=()))
     sim.wait(700)
     assert reserved(sim)
-    sim.feed(EndpointsDiscovered({}, (FRA_SOURCE,)))
+    sim.feed(EndpointsDiscovered(readable=(FRA_SOURCE,)))
     assert not reserved(sim)
 
 
@@ -134,6 +135,6 @@ def test_team_that_churns_names_loses_only_its_own_reservations(monkeypatch):
 def test_contested_name_is_read_and_left_unchanged():
     sim = new_sim()
     sim.publish(WEB, IP_A)
-    actions = sim.feed(EndpointsDiscovered({}, contested=(WEB,)))
+    actions = sim.feed(EndpointsDiscovered(contested=(WEB,)))
     reports = [a.addresses_by_name for a in actions if isinstance(a, UseContestedAddresses)]
     assert (reports, sim.applied_plans) == ([{WEB: {IP_A}}], [])

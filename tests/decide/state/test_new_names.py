@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.control.client_impact import client_impact
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import State
@@ -31,10 +32,7 @@ def make_sim(when_all_down="keep", **options):
 
 def declare(sim, vote, names=(WEB,), address=IP_A, namespace="shop"):
     declaration = make_declaration(FRA_SOURCE, address, namespace=namespace)
-    targets = {}
-    for name in names:
-        targets |= stored_declarations(name, declaration)
-    sim.feed(EndpointsDiscovered(targets))
+    sim.feed(EndpointsDiscovered(Discovered(declarations=dict.fromkeys(names, (declaration,)))))
     check(sim, vote, 3)
     return sim
 

@@ -7,6 +7,7 @@ import pytest
 from dnslb.decide.events_and_actions import StateLoaded
 from dnslb.model.operator_commands import Override
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.state_changes import set_overrides
 
 WWW = "www.example.org"
 A, B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
@@ -125,10 +126,7 @@ def test_override_from_another_member_expires_on_time_despite_delay_or_skew() ->
         override = Override(
             WWW, endpoint.id, "drain", "disk", "kim", created_wall, created_wall + HOUR_S
         )
-        operator_state = sim.state.operator
-        sim.state = type(sim.state)(
-            type(operator_state)(overrides={override.key: override}), sim.state.checkpoint
-        )
+        sim.state = sim.state.apply(set_overrides(override))
         sim.feed(StateLoaded(sim.state, 0.0))
         sim.wait(remaining_s - 10)
         assert sim.dns(WWW) == (B,)

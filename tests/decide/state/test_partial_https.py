@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.compat.stored_state import decode_auto_checks, encode_auto_checks
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.receiver.reason_text import encode_reason
 from tests.decide.auto_check_servers import (
@@ -54,9 +54,9 @@ def test_warning_outlasts_the_failover_and_a_restart(sim):
     [warning] = warnings_after(sim, REDIRECTS, ONLY_HTTP)
     assert warnings_after(sim, STOPPED, ONLY_HTTP) == [warning]
     assert sim.dns(WWW) == (IP_B,)
-    checks = sim.state.auto_checks
-    assert decode_auto_checks(encode_auto_checks(checks)) == checks
-    successor = ControllerSim(sim.settings, state=sim.state, records=sim.records).start()
+    state = from_bytes(to_bytes(SavedState(sim.state)), "a test").state
+    assert state.auto_checks == sim.state.auto_checks
+    successor = ControllerSim(sim.settings, state=state, records=sim.records).start()
     assert warnings_after(successor, STOPPED, ONLY_HTTP) == [warning]
 
 

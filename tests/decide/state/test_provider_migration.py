@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
@@ -146,7 +147,7 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
 
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
     state = state_published_at("a")
-    state = replace(state, checkpoint=replace(state.checkpoint, places={}))
+    state = structs.replace(state, zone_locations={})
     upgraded_sim = sim_at_location("a", state, capabilities=MARKER_CAPABILITIES)
     upgraded_sim.publish(NAME, *THREE_IPS[:1])
     vote_and_wait(upgraded_sim.start())
@@ -159,7 +160,7 @@ def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> 
 
 def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     state = state_published_at("a")
-    state = replace(state, checkpoint=replace(state.checkpoint, places={}))
+    state = structs.replace(state, zone_locations={})
     upgraded_sim = sim_at_location("a", state, capabilities=MARKER_CAPABILITIES)
     upgraded_sim.publish(NAME, *THREE_IPS)
     vote_and_wait(upgraded_sim.start())

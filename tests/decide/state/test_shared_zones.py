@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -222,8 +223,7 @@ def test_state_without_a_provider_name_is_assigned_by_provider_location(
     """Release 0.2.0 stores the state in this way."""
     sim = start_sim(old_provider)
     assert sim.command("drain", ALL_IPS[0]).ok
-    checkpoint = replace(sim.state.checkpoint, places={ALL_ZONES_KEY: EXTERNAL_PROVIDER.place})
-    sim.state = replace(sim.state, checkpoint=checkpoint)
+    sim.state = structs.replace(sim.state, zone_locations={ALL_ZONES_KEY: EXTERNAL_PROVIDER.place})
     sim = vote_and_wait(restart(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER))
     assert lb_names_by_provider(sim) == {"out": WWW, "in": f"{WWW}@in"}
     assert (sim.dns(WWW), sim.held_ids()) == (ALL_IPS[1:], [])
@@ -506,7 +506,7 @@ def test_state_without_locations_grants_no_ownership_but_drains_at_both_provider
     """Release 0.1.0 stores the state in this way."""
     sim = start_sim(replace(EXTERNAL_PROVIDER, name=""))
     assert sim.command("drain", ALL_IPS[0]).ok
-    sim.state = replace(sim.state, checkpoint=replace(sim.state.checkpoint, places={}))
+    sim.state = structs.replace(sim.state, zone_locations={})
     sim.publish(f"{WWW}@out", *ALL_IPS[1:])
     sim.publish(f"{WWW}@in", "198.51.100.9")
     sim = vote_and_wait(restart(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER))

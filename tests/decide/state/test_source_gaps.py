@@ -28,7 +28,7 @@ def declared_sim(gaps):
     sim.feed(EndpointsDiscovered(stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A))))
     sim.vote_all("up")
     sim.wait(3)
-    sim.feed(EndpointsDiscovered({}, gaps=gaps))
+    sim.feed(EndpointsDiscovered(gaps=gaps))
     return sim
 
 

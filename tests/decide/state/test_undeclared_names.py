@@ -12,6 +12,7 @@ from dnslb.decide.events_and_actions import (
     LeaseChanged,
     SettingsChanged,
 )
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -31,14 +32,14 @@ IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 NAME_TABLE = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
 
 
-def report_discovery(sim, declarations=(), readable_sources=(FRA_SOURCE, AMS_SOURCE)):
-    sim.feed(EndpointsDiscovered(dict(declarations), readable_sources))
+def report_discovery(sim, discovered=None, readable_sources=(FRA_SOURCE, AMS_SOURCE)):
+    sim.feed(EndpointsDiscovered(discovered or Discovered(), readable_sources))
     sim.vote_all("up")
     sim.wait(3)
 
 
 def undeclare(sim, *names):
-    report_discovery(sim, {key: () for name in names for key in stored_declarations(name)})
+    report_discovery(sim, Discovered(declarations=dict.fromkeys(names, ())))
 
 
 def start_sim(table=NAME_TABLE, adopted_names=(), **options):
@@ -86,7 +87,7 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
     assert published_names(sim) == NAMES
     sim.wait(5)
     assert (published_names(sim), sim.alert_kinds()) == (NAMES[1:], [])
-    assert not [key for key in sim.state.discovered_endpoints if WEB in key]
+    assert WEB not in {**sim.state.declarations, **sim.state.tombstones}
     assert not [key for key in sim.state.owned if key.name == WEB]
 
 
@@ -153,7 +154,7 @@ def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
     sim = restart_sim(sim)
     sim.wait(120)
     assert sim.alert_kinds() == []
-    assert not [key for key in sim.state.discovered_endpoints if WEB in key]
+    assert WEB not in {**sim.state.declarations, **sim.state.tombstones}
     assert not [key for key in sim.state.owned if key.name == WEB]
 
 

@@ -9,6 +9,7 @@ from dnslb.decide.events_and_actions import (
     MemberConfigsCompared,
     SettingsChanged,
 )
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report_responses
@@ -25,7 +26,7 @@ def start_successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSi
     source = EndpointSource(HOST, (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     api_lb = LoadBalancer(API, (), sources=(source,))
     old_sim = ControllerSim(settings(auto_checked_balancer(A), api_lb, digest=old_digest)).start()
-    old_sim.feed(EndpointsDiscovered({HOST: (Target(A),)}))
+    old_sim.feed(EndpointsDiscovered(Discovered(endpoints={HOST: (Target(A),)})))
     for _ in range(3):
         report_responses(old_sim, {A: ("200", "200")})
     assert stored_keys(old_sim) == {WWW, HOST}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from msgspec import structs
+
 from dnslb.decide.events_and_actions import (
     Action,
     Log,
@@ -94,12 +96,12 @@ def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
 
 def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
     sim, key = healthy_sim(), RRsetKey(WWW, "A")
-    checkpoint = sim.state.checkpoint
+    old_state = sim.state
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
     raised_ttl_rrset = replace(sim.state.owned[key], ttl=3600, asked_ttl=60)
     (change,) = changes_between(
-        checkpoint, replace(checkpoint, owned={key: raised_ttl_rrset}), 0.0, ""
+        old_state, structs.replace(old_state, owned={key: raised_ttl_rrset}), 0.0, ""
     )
     assert (change.id, change.ttl) == (sim.status.changes[0].id, 3600)
 

@@ -86,7 +86,7 @@ class Cluster:
             self.send,
             EventNotice(self.alerts),
             TrioClock(),
-            self.sim.state.discovered_endpoints,
+            self.sim.state.declarations,
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(recorder.run)

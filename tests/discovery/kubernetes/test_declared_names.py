@@ -13,7 +13,6 @@ from dnslb.discovery.kubernetes.requests import SourceRequest
 from dnslb.discovery.kubernetes.source_url import KubernetesSource
 from dnslb.discovery.names import discovery as name_discovery
 from dnslb.discovery.names.reader import read_names_once
-from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.backoff import Backoff
@@ -256,12 +255,9 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
         name_tables=(make_name_table(f"k8s://{kube_namespace.name}/ingresses?publish=external"),),
     )
     kubeconfig_selector = KubeconfigSelector(kube_namespace.kubeconfig([READ_ALL_RULE]))
-    targets_by_source, problems = await read_names_once(
-        settings, lambda: resolver, kubeconfig_selector
-    )
-    assert {key: targets[1:] for key, targets in targets_by_source.items()} == {
-        DECLARED + WEB_NAME: (Target(IP_A, name="lb.cloud.example"),)
-    }
+    discovered, problems = await read_names_once(settings, lambda: resolver, kubeconfig_selector)
+    ((name, (declaration,)),) = discovered.declarations.items()
+    assert (name, declaration.targets) == (WEB_NAME, (Target(IP_A, name="lb.cloud.example"),))
     assert f"its address {API} is itself within {DOMAIN}" in problems[0].sentence
     assert "inside.cloud.example has no address for publish=external" in problems[1].sentence
 

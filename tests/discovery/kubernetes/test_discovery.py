@@ -23,6 +23,7 @@ from dnslb.discovery.kubernetes import requests, watch
 from dnslb.discovery.kubernetes.requests import SourceRequest
 from dnslb.discovery.kubernetes.watch import SourceWatch
 from dnslb.model.balancers import loadbalancer
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import EndpointSource, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
@@ -74,9 +75,9 @@ class LeaderDiscoveryHarness:
         self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
-    def _store_targets(self, targets_by_source: DiscoveredTargets) -> None:
-        self.results.append(targets_by_source)
-        self.discovery.use_stored(targets_by_source)
+    def _store_targets(self, discovered: Discovered) -> None:
+        self.results.append(discovered.endpoints)
+        self.discovery.use_stored(discovered)
 
     @property
     def targets(self) -> list[Target]:
@@ -288,7 +289,7 @@ async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
         f"k8s://{kube_namespace.name}/ingresses/front", kube_namespace.kubeconfig([])
     ) as leader:
         leader.discovery.use_stored(
-            {f"k8s://{kube_namespace.name}/ingresses/front": (Target(IP_B),)}
+            Discovered({f"k8s://{kube_namespace.name}/ingresses/front": (Target(IP_B),)})
         )
         await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert_text)
         assert f"system:serviceaccount:{kube_namespace.name}:dnslb" in leader.alert_text

@@ -10,11 +10,7 @@ from dnslb.decide.steps import run_to_completion
 from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.names import admission, object_index
 from dnslb.discovery.names.admission import TableAdmission
-from dnslb.model.balancers.discovered_names import (
-    decode_declarations,
-    encode_declarations,
-    source_id,
-)
+from dnslb.model.balancers.discovered_names import source_id
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.doubles.name_tables import (
     AMS_SOURCE,
@@ -35,8 +31,13 @@ def make_ingress(*hosts, addresses=IP_A, namespace="shop", name="web", created_a
     return DeclaringObject(namespace, label, hosts, targets, created=created_at, **fields)
 
 
+def entry_count(declarations):
+    """Return the number of declarations and of their targets."""
+    return sum(1 + len(declaration.targets) for declaration in declarations)
+
+
 class AdmissionHarness:
-    """Stores each admission, in its stored form."""
+    """Stores each admission."""
 
     def __init__(self, *other_tables, configured_names=(), **limits):
         self.table = make_name_table(**limits)
@@ -57,23 +58,15 @@ class AdmissionHarness:
         all_names = self.stored_names | run_to_completion(steps)
         declarations_by_name = {name: entries for name, entries in all_names.items() if entries}
         self.refusals = self._admission.refusals
-        self.stored_names = {
-            name: decode_declarations(encode_declarations(declarations))
-            for name, declarations in declarations_by_name.items()
-        }
-        assert self.stored_names == declarations_by_name
+        self.stored_names = declarations_by_name
         return {
             name: " ".join(sorted(t.host for d in declarations_by_name[name] for t in d.targets))
             for name in declarations_by_name
         }
 
     def _reserve(self, name, old_declarations, new_declarations):
-        return (
-            self.limit_error
-            if len(encode_declarations(new_declarations))
-            > len(encode_declarations(old_declarations))
-            else ""
-        )
+        has_grown = entry_count(new_declarations) > entry_count(old_declarations)
+        return self.limit_error if has_grown else ""
 
     @property
     def refusal_summaries(self):

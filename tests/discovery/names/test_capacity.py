@@ -20,6 +20,7 @@ from dnslb.election.kubernetes import configmap_codec
 from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
 from dnslb.election.raft.network import peer_messages
 from dnslb.election.state_codec import SavedState
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import Policy, rtype_of
 from dnslb.model.balancers.merge_discovered_endpoints import Target
@@ -90,23 +91,21 @@ def make_short_declared_name(rng):
 
 
 def fill_to_capacity(make_name, count, capacity):
-    rng, targets_by_source = random.Random(1), {}
+    rng, declarations_by_name = random.Random(1), {}
     for name, declarations in (make_name(rng) for _ in range(count)):
         assert capacity.reserve(name, (), declarations) == ""
-        targets_by_source |= stored_declarations(name, *declarations)
-    return targets_by_source
+        declarations_by_name[name] = declarations
+    return Discovered(declarations=declarations_by_name)
 
 
-def monitor_list_size(base_settings, discovered_targets):
-    return len(
-        codec.WireMonitors(base_settings.with_discovery(discovered_targets, {}).monitors).rich_body
-    )
+def monitor_list_size(base_settings, discovered):
+    return len(codec.WireMonitors(base_settings.with_discovery(discovered, {}).monitors).rich_body)
 
 
-def compressed_state_size(discovered_targets):
+def compressed_state_size(discovered):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
     rng, owned_rrsets_by_key, withdrawal_ages = random.Random(2), {}, {}
-    for lb in SETTINGS.with_discovery(discovered_targets, {}).loadbalancers:
+    for lb in SETTINGS.with_discovery(discovered, {}).loadbalancers:
         paths = tuple((a, rng.randbytes(4).hex()) for a in lb.addresses)
         for rtype in {*map(rtype_of, lb.addresses)}:
             values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
@@ -123,10 +122,9 @@ def compressed_state_size(discovered_targets):
     window = WithdrawalWindow(
         1.0, {name: 2 for name, _ in withdrawal_ages}, frozenset(withdrawal_ages)
     )
-    checkpoint = State(
-        owned_rrsets_by_key, GuardState(window, lost=withdrawal_ages), found=discovered_targets
-    )
-    saved_state = configmap_codec._with_rounded_ages(SavedState(State(checkpoint=checkpoint)))
+    guard = GuardState(window, withdrawal_ages=withdrawal_ages)
+    state = State(owned=owned_rrsets_by_key, guard=guard, declarations=discovered.declarations)
+    saved_state = configmap_codec._with_rounded_ages(SavedState(state))
     return len(configmap_codec._compress(saved_state))
 
 
@@ -141,11 +139,11 @@ def compressed_state_size(discovered_targets):
     ],
 )
 def test_names_fit_and_the_estimates_are_upper_bounds(make_name, count):
-    capacity = NameCapacityTracker(SETTINGS, {}, {})
-    discovered_targets = fill_to_capacity(make_name, count, capacity)
-    assert monitor_list_size(SETTINGS, discovered_targets) <= capacity.list_bytes
-    assert compressed_state_size(discovered_targets) <= capacity.state_bytes
-    new_capacity = NameCapacityTracker(SETTINGS, discovered_targets, {})
+    capacity = NameCapacityTracker(SETTINGS, Discovered(), {})
+    discovered = fill_to_capacity(make_name, count, capacity)
+    assert monitor_list_size(SETTINGS, discovered) <= capacity.list_bytes
+    assert compressed_state_size(discovered) <= capacity.state_bytes
+    new_capacity = NameCapacityTracker(SETTINGS, discovered, {})
     assert new_capacity.reserve(WEB_NAME, (), ()) == ""
     assert (new_capacity.list_bytes, new_capacity.state_bytes) == (
         capacity.list_bytes,
@@ -174,11 +172,11 @@ def test_list_estimate_covers_the_options_of_the_table_and_configured_names(poli
     host_declaration = make_declaration(FRA_SOURCE)._replace(
         targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),)
     )
-    capacity = NameCapacityTracker(base_settings, {})
-    discovered_targets = fill_to_capacity(
+    capacity = NameCapacityTracker(base_settings, Discovered())
+    discovered = fill_to_capacity(
         lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (host_declaration,)), 15, capacity
     )
-    assert monitor_list_size(base_settings, discovered_targets) <= capacity.list_bytes
+    assert monitor_list_size(base_settings, discovered) <= capacity.list_bytes
 
 
 def test_limit_on_endpoints_bounds_the_other_messages():
@@ -210,7 +208,10 @@ def test_limit_on_endpoints_bounds_the_other_messages():
 
 @pytest.mark.parametrize(("source", "address_limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
 def test_addresses_of_one_name_are_limited(source, address_limit):
-    capacity, hosts = NameCapacityTracker(SETTINGS, {}), sequential_addresses(address_limit + 1)
+    capacity, hosts = (
+        NameCapacityTracker(SETTINGS, Discovered()),
+        sequential_addresses(address_limit + 1),
+    )
     reason = capacity.reserve(WEB_NAME, (), (make_declaration(source, *hosts),))
     assert reason == f"the name would have more than {address_limit} addresses"
     assert capacity.reserve(WEB_NAME, (), (make_declaration(source, *hosts[1:]),)) == ""
@@ -224,9 +225,8 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, endpoint_limit
     source = replace(NAME_TABLE.templates[0].sources[0], place="/endpoints.json")
     other_lb = replace(make_balancer("www.example.org", "192.0.2.1"), sources=(source,))
     base_settings = settings(other_lb, name_tables=(NAME_TABLE,), keeps_monitor_list=has_etcd)
-    capacity = NameCapacityTracker(
-        base_settings, {source.place: tuple(map(Target, sequential_addresses(endpoint_limit - 3)))}
-    )
+    targets = tuple(map(Target, sequential_addresses(endpoint_limit - 3)))
+    capacity = NameCapacityTracker(base_settings, Discovered(endpoints={source.place: targets}))
     reason = capacity.reserve(
         WEB_NAME, (), (make_declaration(FRA_SOURCE, *sequential_addresses(3)),)
     )
@@ -248,13 +248,9 @@ def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, l
         make_incompressible_declared_name(rng, address_count)
         for _ in range(400 if address_count == 3 else 6)
     ]
-    targets_by_source = {
-        key: targets
-        for name, declarations in names_with_declarations
-        for key, targets in stored_declarations(name, *declarations).items()
-    }
+    discovered = Discovered(declarations=dict(names_with_declarations))
     capacity, (name, old_declarations) = (
-        NameCapacityTracker(SETTINGS, targets_by_source, released_rrsets),
+        NameCapacityTracker(SETTINGS, discovered, released_rrsets),
         names_with_declarations[0],
     )
     assert capacity.reserve(WEB_NAME, (), (make_declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(
@@ -277,14 +273,14 @@ def test_released_names_take_room_in_the_configmap():
     rrset = ReleasedRRset("example.org", 30, frozenset(sequential_addresses(2)))
     released_rrsets_by_key = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
     name, declarations = make_typical_declared_name(random.Random(1))
-    assert "ConfigMap" in NameCapacityTracker(SETTINGS, {}, released_rrsets_by_key).reserve(
-        name, (), declarations
-    )
+    assert "ConfigMap" in NameCapacityTracker(
+        SETTINGS, Discovered(), released_rrsets_by_key
+    ).reserve(name, (), declarations)
 
 
 def test_last_part_of_a_limit_is_kept_for_small_namespaces(monkeypatch):
     monkeypatch.setattr(capacity_module, "ENDPOINTS_MAX", 200)
-    capacity = NameCapacityTracker(SETTINGS, {})
+    capacity = NameCapacityTracker(SETTINGS, Discovered())
 
     def declared(namespace, count, offset=0):
         addresses = sequential_addresses(count, offset)
@@ -309,9 +305,10 @@ def test_totals_follow_the_stored_state_and_forget_what_was_not_stored():
     other_lb = replace(make_balancer("www.example.org", "192.0.2.1"), sources=(source,))
     base_settings = settings(other_lb, name_tables=(NAME_TABLE,))
     rrset = ReleasedRRset("example.org", 30, frozenset(sequential_addresses(2)))
-    capacity = NameCapacityTracker(base_settings, {})
+    capacity = NameCapacityTracker(base_settings, Discovered())
     for _ in range(10):
-        stored = {source.place: tuple(map(Target, sequential_addresses(rng.randrange(1, 3))))}
+        targets = tuple(map(Target, sequential_addresses(rng.randrange(1, 3))))
+        stored = Discovered(endpoints={source.place: targets})
         for name, declarations in rng.sample(names, 5):
             stored |= stored_declarations(name, *declarations[: rng.randrange(1, 3)])
         released = {RRsetKey(f"old{rng.randrange(3)}.{DOMAIN}", "A"): rrset}

@@ -19,14 +19,13 @@ from dnslb.discovery.names import capacity as name_capacity, reader as name_read
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.discovery.names.host_trackers import HostTrackers
 from dnslb.discovery.refusal import Refusal
-from dnslb.model.balancers.discovered_names import DECLARED, UNDECLARED
-from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.balancers.discovered_names import Discovered, Tombstone
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from tests.doubles import name_tables
 from tests.doubles.name_leader import NameDiscoveryHarness
-from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table
+from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table, stored_declarations
 
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
@@ -75,7 +74,7 @@ async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A, IP_B], "api": [IP_A]}
         await names_file.change(target_group("web"), target_group("api", IP_B))
-        assert [list(report) for report in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
+        assert [list(report.declarations) for report in leader.reports[1:]] == [[f"api.{DOMAIN}"]]
         await names_file.change()
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
 
@@ -157,7 +156,7 @@ async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_f
         monkeypatch.setattr(
             name_reader.TableAdmission, "admit", lambda *_: pytest.fail("admitted while idle")
         )
-        leader.store({})
+        leader.store(Discovered())
         await trio.sleep(100)
 
 
@@ -292,8 +291,9 @@ async def test_lookups_start_from_what_another_leader_has_stored(autojump_clock,
     async with leader.run_as_leader():
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A]})
         leader.discovery.set_leading(False)
-        ((key, rows),) = leader.discovery.targets.items()
-        leader.store({key: tuple(row._replace(host=IP_B) if row.host else row for row in rows)})
+        ((name, (declaration,)),) = leader.stored.declarations.items()
+        targets = tuple(target._replace(host=IP_B) for target in declaration.targets)
+        leader.store(stored_declarations(name, declaration._replace(targets=targets)))
         leader.lookup_results_by_host = {"lb.example.": "timed out"}
         leader.discovery.set_leading(True)
         await trio.sleep(10)
@@ -467,13 +467,13 @@ async def test_pending_lookup_delays_deletions_only_if_it_may_bring_a_name_back(
 ):
     names_file.write(target_group("slow", "slow.example."))
     settings = Settings((), name_tables=(make_name_table(str(names_file.path)),))
-    stored = {f"{UNDECLARED}{undeclared_label}.{DOMAIN}": (Target("", path="1", name=DOMAIN),)}
+    stored = Discovered(tombstones={f"{undeclared_label}.{DOMAIN}": Tombstone(DOMAIN, 1)})
     resolver = NameDiscoveryHarness([])
     trackers = HostTrackers(lambda: resolver, Clock())
     reader = name_reader.NameReader(Clock(), trackers, KubeconfigSelector(None))
     await reader.read_changes(settings, stored)
     (source,) = reader.watchers
     await source.read_once()
-    assert await reader.read_changes(settings, stored) == {}
+    assert await reader.read_changes(settings, stored) == Discovered()
     assert not reader.has_all_responses
     assert reader.readable_sources == (str(names_file.path),) * is_readable

@@ -12,12 +12,11 @@ from tests.doubles.name_tables import (
     DOMAIN,
     FRA_SOURCE,
     make_declaration,
-    stored_declarations,
 )
 
 WEB = f"web.{DOMAIN}"
 OBJECT = DeclaringObject("shop", "Ingress shop/web", (f"{WEB.upper()}.",), ())
-STORED = stored_declarations(WEB, make_declaration(FRA_SOURCE, "192.0.2.1"))
+STORED = {WEB: (make_declaration(FRA_SOURCE, "192.0.2.1"),)}
 
 
 @pytest.mark.parametrize("objects", [[], [OBJECT._replace(hosts=(f"api.{DOMAIN}",))]])

@@ -11,6 +11,7 @@ import pytest
 from dnslb.decide import events_and_actions
 from dnslb.journal.codec.input_codec import EventDecoder, EventEncoder
 from dnslb.journal.codec.line_format import from_bytes, to_bytes
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
@@ -51,7 +52,7 @@ SETTINGS = settings(make_balancer(NAME, "192.0.2.1", "192.0.2.2"))
 DISCOVERED_TARGETS = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
 EVENTS = (
     events_and_actions.SettingsChanged(SETTINGS),
-    events_and_actions.EndpointsDiscovered(DISCOVERED_TARGETS),
+    events_and_actions.EndpointsDiscovered(Discovered(endpoints=DISCOVERED_TARGETS)),
     events_and_actions.MemberConfigsCompared("digest"),
     events_and_actions.ReportArrived(
         Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decode_reasons({1: "no"})),

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.discovered_names import (
-    decode_declarations,
     discovered_loadbalancers,
-    encode_declarations,
     table_of,
 )
 from dnslb.model.balancers.loadbalancer import Policy
+from dnslb.model.state.stored_state import State
 from tests.doubles.name_tables import (
     AMS_SOURCE,
     DOMAIN,
@@ -38,7 +38,8 @@ def test_declarations_are_read_as_they_were_stored():
         make_declaration(FRA_SOURCE, name="empty"),
         make_declaration(AMS_SOURCE, IP_C, namespace=""),
     )
-    assert decode_declarations(encode_declarations(declarations)) == declarations
+    state = State(declarations={WEB_NAME: declarations})
+    assert from_bytes(to_bytes(SavedState(state)), "a test").state == state
 
 
 def test_name_has_the_addresses_of_all_sources_and_its_tables_policy():
