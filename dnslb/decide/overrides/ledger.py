@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from itertools import filterfalse
 
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.overrides.reach import match_records
@@ -60,9 +61,16 @@ class OverrideLedger:
         self.hidden = hidden_overrides(self.records, overrides)
         self._has_unstored_changes = records_to_rows(self.records) != self._stored_rows
 
-    def changes_for_command(self, edit: OverrideEdit) -> tuple[StateChange, ...]:
-        """Return the changes that store a command, and all that is not stored yet."""
-        rows = records_to_rows(apply_edit(self.records, edit, self._settings))
+    def changes_for_command(
+        self, edit: OverrideEdit, has_expired: Callable[[OverrideRecord], bool]
+    ) -> tuple[StateChange, ...]:
+        """Return the changes that store a command, and all that `housekeeping` would store.
+
+        The result is the same whether or not a housekeeping commit in flight succeeds. If it stored
+        an expired record again, that record would be timed for another full duration.
+        """
+        records = tuple(filterfalse(has_expired, self.records))
+        rows = records_to_rows(apply_edit(records, edit, self._settings))
         keys = (*self._housekeeping_keys, *changed_keys(self._stored_rows, rows))
         self._housekeeping_keys = []
         return _changes_for(keys, rows)
@@ -71,7 +79,7 @@ class OverrideLedger:
         self, has_expired: Callable[[OverrideRecord], bool]
     ) -> tuple[StateChange, ...]:
         """Return the changes that remove the expired records, and store what is not stored yet."""
-        records = tuple(record for record in self.records if not has_expired(record))
+        records = tuple(filterfalse(has_expired, self.records))
         if len(records) == len(self.records) and not self._has_unstored_changes:
             return ()
         rows = records_to_rows(records)
