@@ -30,6 +30,7 @@ from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
+from dnslb.model.caches import CacheKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.table_rows import Reservation
 from dnslb.model.views.status import AlertFacts
@@ -53,7 +54,6 @@ class _TargetIndex:
     """
 
     def __init__(self, discovered: Discovered) -> None:
-        self.discovered = discovered
         names = (*discovered.declarations.values(), *discovered.claims.values())
         target_lists = [*discovered.endpoints.values(), *(d.targets for ds in names for d in ds)]
         self.count = sum(map(len, target_lists))
@@ -126,6 +126,7 @@ class EndpointDiscovery:
         self._stored = Discovered()
         self._stored_at_lease_loss = self._stored
         self._index_cache = _TargetIndex(self._stored)
+        self._index_key = CacheKey()
 
     @property
     def targets(self) -> DiscoveredTargets:
@@ -411,7 +412,7 @@ class EndpointDiscovery:
         return RecordTracker(query, known_hosts, self._clock, is_down)
 
     def _target_index(self) -> _TargetIndex:
-        if self._index_cache.discovered is not self._stored:
+        if self._index_key.update(self._stored):
             self._index_cache = _TargetIndex(self._stored)
         return self._index_cache
 

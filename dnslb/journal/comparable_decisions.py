@@ -44,7 +44,7 @@ class DecisionFilter:
             case LogEntryLine(kind="verdict"):
                 return None  # Releases group these differently; `LoadBalancerLine` has the states.
             case LogEntryLine():
-                # Older releases do not log the ids of applied changes, or the names of a summary.
+                # Older journals lack the ids of applied changes, or the names of a summary.
                 fields = {k: v for k, v in line.fields.items() if k not in ("id", "held", "names")}
                 return structs.replace(line, message="", fields=fields)
             case LoadBalancerLine():
@@ -53,7 +53,7 @@ class DecisionFilter:
                 self._lines_by_key.pop(("lb", name), None)
                 self._endpoints_by_lb.pop(name, None)
             case DnsChangeLine(change=change):
-                # Older releases do not record the kind of a hold, which the id determines anyway.
+                # Older journals lack the kind of a hold, which the id determines anyway.
                 error = _blank_out(change.error)
                 stripped_change = replace(change, reason="", error=error, hold="")
                 return self._line_if_changed("change", change.id, DnsChangeLine(stripped_change))
@@ -75,7 +75,7 @@ class DecisionFilter:
         for endpoint_id in line.gone:
             lines_by_id.pop(endpoint_id, None)
         copy = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
-        copy.ipv4 = None  # Older releases do not record this summary of the endpoints.
+        copy.ipv4 = None  # Older journals lack this summary of the endpoints.
         state_line = structs.replace(copy, wall=0.0, endpoints=[], gone=[])
         is_new = self._line_if_changed("lb", line.name, state_line) is not None
         return copy if is_new or updates or line.gone else None

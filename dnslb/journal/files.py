@@ -57,7 +57,7 @@ def is_closed(path: Path) -> bool:
 
 
 def summary_path(path: Path) -> Path:
-    """Return where a journal file's summary is saved. Releases up to 0.6.0 ignore that file."""
+    """Return where a journal file's summary is saved."""
     return path.with_name(f"{file_number(path):08}.summary")
 
 
@@ -160,7 +160,7 @@ class JournalFileWriter:
     def _prune_old_files(self, now_wall: float) -> None:
         files = list_journal_files(self._directory)[:-1]
         file_stats = {path: path.stat() for path in files}
-        # An older release deletes a file without its summary.
+        # A file may have been deleted without its summary, for example by the operator.
         for orphan in {*self._directory.glob("*.summary")} - {*map(summary_path, files)}:
             orphan.unlink(missing_ok=True)
         sizes = {path: file_stats[path].st_size + _summary_bytes(path) for path in files}

@@ -1,4 +1,4 @@
-"""What is stored about a steered name, in `dnslb.model.state.State.steered_names`."""
+"""What is stored about a steered name, in `State.steered_names`."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
     zone = draft.zone
     inputs = draft.inputs
     rejections = inputs.operator.rejections
-    # Releases before 0.4.0 stored only the id of a rejected change.
+    # A migrated rejection may have only the id of its change.
     rejection_keys = {(rejection.lb, rejection.kind) for rejection in rejections.values()}
     is_named = (key.name, "first-contact") in rejection_keys
     if not (is_named or ("", "") in rejection_keys):

@@ -52,7 +52,7 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
 def _outranks(orphan: Override, override: Override) -> bool:
     """Return whether a drain or force-down whose check is gone outranks ``override``."""
     if override.kind == "force-up":
-        # Releases up to 0.4.0 left the drain stored when a force-up of the new check followed it.
+        # A migrated state may still have a drain that a force-up of the new check has followed.
         # Such a drain is stale, and therefore "returned".
         return orphan.match != "returned" or orphan.created_wall > override.created_wall
     is_stricter = orphan.kind == "force-down" or override.has_last_resort > orphan.has_last_resort

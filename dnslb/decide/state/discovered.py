@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import CommitOwner, StoreClient
-from dnslb.model.balancers.discovered_names import (
-    Declarations,
-    Discovered,
-    table_of,
-)
+from dnslb.model.balancers.discovered_names import Declarations, Discovered, table_of
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
@@ -20,6 +18,18 @@ from dnslb.model.state.stored_state import StateChange, update_rows
 
 _COMMIT_RETRY_S = 5.0
 _Row = TypeVar("_Row")
+
+
+@dataclass(slots=True)
+class _Queue:
+    """The results to store. Thousands of sources may add theirs during one commit."""
+
+    endpoints: dict[str, tuple[Target, ...]] = field(default_factory=dict)
+    declarations: dict[str, Declarations] = field(default_factory=dict)
+    claims: dict[str, Declarations] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.endpoints or self.declarations or self.claims)
 
 
 class DiscoveryTracker:
@@ -34,13 +44,15 @@ class DiscoveryTracker:
         self.in_effect = Discovered()
         # The names that the latest commit declares or undeclares, with their declarations.
         self.proposed_names: dict[str, Declarations] = {}
-        self._unstored = Discovered()
+        self._unstored = _Queue()
         self._last_compared_settings: Settings | None = None
         self._retry_not_before_mono = float("-inf")
 
     def queue(self, results: Discovered) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
-        self._unstored |= results
+        self._unstored.endpoints.update(results.endpoints)
+        self._unstored.declarations.update(results.declarations)
+        self._unstored.claims.update(results.claims)
 
     def adopt(self, discovered: Discovered) -> bool:
         """Put the stored results into effect, and return whether they changed."""
@@ -49,7 +61,7 @@ class DiscoveryTracker:
 
     def on_lease_lost(self) -> None:
         """Drop unstored results; the next leader runs its own discovery."""
-        self._unstored = Discovered()
+        self._unstored = _Queue()
 
     def on_lease_acquired(self) -> None:
         """End the back-off, because the last commit may have failed for lack of the lease."""
@@ -74,7 +86,7 @@ class DiscoveryTracker:
         if is_cleanup_due:
             self._last_compared_settings = settings
             updates |= self._orphaned_rows(settings, store)
-        self._unstored = Discovered()
+        self._unstored = _Queue()
         changes = self._changes_for(updates, expired, settings, store, now)
         if not changes:
             return []

@@ -127,7 +127,7 @@ class EventLog:
             self.log("undeclared", text, now, names=names)
 
     def on_peer_state(self, old_state: State, new_state: State, now: Now) -> None:
-        """Log the DNS changes that another instance made, as derived from its checkpoint."""
+        """Log the DNS changes that another instance made, as derived from the stored state."""
         changes = list(changes_between(old_state, new_state, now.wall, "applied by the leader"))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)

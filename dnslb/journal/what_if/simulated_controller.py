@@ -40,12 +40,12 @@ from dnslb.model.views.status import ChangeView, Status
 from dnslb.model.votes.health import Report
 
 _STEPS_MAX = 10_000
+_STEP_S_MIN = 0.001
 _ADOPTED_TABLES = (
     *("overrides", "pauses", "approvals", "rejections", "deletions", "commands"),
     *("discovered_endpoints", "declarations", "claims", "tombstones"),
 )
 """What operators and discovery have stored, which the simulation cannot produce by itself."""
-_STEP_S_MIN = 0.001
 
 
 class SimulatedChange(NamedTuple):
