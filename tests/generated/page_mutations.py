@@ -219,7 +219,9 @@ CALM_MUTATIONS = {
         f"{_LOG}._group_with_evidence", _any_open_incident, "silent: no page"
     ),
     "a restart forgets the incidents": Mutation(
-        f"{_NOTIFY}.notifier.Notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
+        f"{_NOTIFY}.notifier.AlertNotifier._try_store",
+        mock.AsyncMock(return_value=True),
+        "paged again",
     ),
 }
 FLAPPING_MUTATIONS = {

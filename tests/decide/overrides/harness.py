@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from msgspec import structs, to_builtins
+
 from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.election.migration import override_copies
+from dnslb.election.migration.earlier_state import EarlierState
+from dnslb.election.migration.upgrade import upgrade
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.state.stored_state import State
+from dnslb.model.override_records import records_from_rows
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
@@ -47,6 +52,8 @@ def restart(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
 
 
 def restart_after_older_leader(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
-    """Restart without the records, as after a release that knows only their copies has led."""
-    sim.state = replace(sim.state, facts=State())
+    """Restart from the migrated state of a release that stored only copies of the records."""
+    copies = override_copies._project(records_from_rows(sim.state.overrides))
+    earlier = EarlierState(copies={key: to_builtins(copy) for key, copy in copies.items()})
+    sim.state = structs.replace(sim.state, overrides=upgrade(earlier).overrides)
     return restart(sim, *lbs)

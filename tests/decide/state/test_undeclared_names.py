@@ -158,18 +158,15 @@ def test_deletion_is_completed_after_a_leader_change_directly_after_the_write():
     assert not [key for key in sim.state.owned if key.name == WEB]
 
 
-def test_addresses_of_a_deleted_name_expire_although_a_released_name_stores_them():
-    def storing_names():
-        return [key.name for key, rrset in sim.state.owned.items() if rrset.released]
-
+def test_addresses_of_a_deleted_name_expire():
     table = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=20.0)
     sim = start_sim(table, adopted_names=[WEB])
     undeclare(sim, WEB, API)
     sim.wait(30)
-    assert storing_names() == [WEB]
+    assert list(sim.state.released_addresses) == [API]
     sim = restart_sim(sim, downtime_s=3600)
     report_discovery(sim, stored_declarations(BLOG, make_declaration(FRA_SOURCE, IP_B, IPV6)))
-    assert storing_names() == []
+    assert sim.state.released_addresses == {}
 
 
 def test_externally_edited_rrset_is_not_deleted():

@@ -36,7 +36,6 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_rows import GuardState, OwnedRRset
 from dnslb.model.state.stored_state import RecordDecisions, State
-from dnslb.model.state.table_rows import ActiveName
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import make_balancer, settings
 from tests.reasons import decode_reasons
@@ -212,17 +211,6 @@ def test_examples_cover_every_event_type() -> None:
 def test_codec_covers_every_field_of_manually_encoded_classes(encoded_class, field_names) -> None:
     """`journal/codec/input_codec.py` writes these field by field."""
     assert [field.name for field in fields(encoded_class)] == field_names.split()
-
-
-def test_facts_are_written_as_delta_and_read_back_complete() -> None:
-    writer = EventEncoder()
-    reader = EventDecoder(lambda zone, plan_id: PLAN)
-    for names in (["first", "second"], ["second", "third"], ["second", "third"], []):
-        state = State(facts=State(active_names=dict.fromkeys(names, ActiveName())))
-        event = events_and_actions.StateLoaded(state, 0.0)
-        (line,) = writer.encode_event(event, NOW)
-        assert reader.decode(from_bytes(to_bytes(line))) == event
-        assert "third" not in names or b"second" not in to_bytes(line)
 
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
