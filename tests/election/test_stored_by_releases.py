@@ -13,17 +13,16 @@ release knows, and a ``data.tar.xz``, in which that release's own code has store
     configmap-xz.json  the same, compressed as if the state were large
     journal.jsonl      a full state and its changes, a discovery result, and a name's status
 
-`stored.record` records a release. Those before 0.12.0 were recorded with the same steps under their
-own class names, and without the tables, fields and values that they lack. Up to 0.5.0, the
-overrides went in as copies per name. Old incidents went in without the fields that are derived when
-they are read. The ``daemon`` directories have files of running daemons.
+`stored.record` records a release; the tests also run it on today's code. Each release was recorded
+without the tables, fields and values that it lacks. Up to 0.5.0, the overrides went in as copies
+per name. Old incidents went in without the fields that are derived when they are read. The
+``daemon`` directories have files of running daemons.
 """
 
 from __future__ import annotations
 
 import json
 import shutil
-import tarfile
 from contextlib import closing
 from pathlib import Path
 
@@ -58,9 +57,10 @@ from tests.election.stored.plain_form import (
     describe_override,
     to_plain,
 )
-from tests.election.stored.record import release_dir
+from tests.election.stored.record import extract, read_expected, release_dir, write_archive
 from tests.fake_clock import FakeClock
-from tests.system.upgrades.releases import COMMIT_BY_RELEASE, releases_since
+from tests.system.daemons import REPO_ROOT
+from tests.system.upgrades.releases import COMMIT_BY_RELEASE, PREVIOUS_RELEASE, releases_since
 
 TABLES_OF_0_12_0 = {
     *("overrides", "pauses", "approvals", "rejections", "deletions", "commands", "owned", "guard"),
@@ -70,18 +70,28 @@ TABLES_OF_0_12_0 = {
     *("recoveries", "hold_reasons", "emptied_names", "steered_names", "address_owners"),
     *("hold_downs", "ended_drains", "outage_waits"),
 }
+UNRELEASED = "unreleased"
 
 
-def read_expected(release: str) -> Plain:
-    return json.loads((release_dir(release) / "expected.json").read_text())
+@pytest.fixture(scope="module")
+def unreleased_recording(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Record today's code as if it were a release, so that the recorder keeps working."""
+    directory = tmp_path_factory.mktemp(UNRELEASED)
+    shutil.copy(release_dir(PREVIOUS_RELEASE) / "expected.json", directory)
+    write_archive(directory, REPO_ROOT)
+    return directory
 
 
-def extract(release: str, name: str, directory: Path) -> Path:
-    """Copy a file from the release's archive into ``directory``."""
-    path = directory / Path(name).name
-    with tarfile.open(release_dir(release) / "data.tar.xz") as archive:
-        path.write_bytes(archive.extractfile(name).read())
-    return path
+@pytest.fixture
+def recording(request: pytest.FixtureRequest, release: str) -> Path:
+    """Return the directory with the release's ``expected.json`` and ``data.tar.xz``."""
+    if release == UNRELEASED:
+        return request.getfixturevalue("unreleased_recording")
+    return release_dir(release)
+
+
+def recorded_since(release: str) -> list[str]:
+    return [*releases_since(release), UNRELEASED]
 
 
 def pick(plain: Plain, *names: str) -> Plain:
@@ -116,8 +126,8 @@ def open_configmap(data: dict[str, str]) -> ClaimedState:
     return decode_configmap(configmap, "the ConfigMap", "dns")
 
 
-def read_journal(release: str, directory: Path) -> list[line_format.AnyLine]:
-    raw_lines = extract(release, "journal.jsonl", directory).read_bytes().splitlines()
+def read_journal(recording: Path, directory: Path) -> list[line_format.AnyLine]:
+    raw_lines = extract(recording, "journal.jsonl", directory).read_bytes().splitlines()
     return [line_format.from_bytes(raw_line) for raw_line in raw_lines]
 
 
@@ -128,18 +138,18 @@ def test_every_release_has_recorded_data(release: str) -> None:
 
 
 def test_every_table_of_0_12_0_is_filled() -> None:
-    expected = read_expected("0.12.0")
+    expected = read_expected(release_dir("0.12.0"))
     tables = expected["tables"] | expected["instance_tables"]
     assert {name for name, rows in tables.items() if len(rows) >= 2} == TABLES_OF_0_12_0
 
 
-@pytest.mark.parametrize("release", COMMIT_BY_RELEASE)
+@pytest.mark.parametrize("release", recorded_since("0.1.0"))
 async def test_state_file_opens_and_loses_nothing_when_written(
-    release: str, tmp_path: Path
+    recording: Path, tmp_path: Path
 ) -> None:
-    expected = read_expected(release)
+    expected = read_expected(recording)
     contents = expected["tables"] | expected["metadata"]
-    path = extract(release, "state.json", tmp_path)
+    path = extract(recording, "state.json", tmp_path)
     assert describe(open_state_file(path)) == contents
     await StateFileStore(path, FakeClock()).record_clean_stop()
     rewritten_contents = describe(open_state_file(path))
@@ -147,23 +157,23 @@ async def test_state_file_opens_and_loses_nothing_when_written(
     assert rewritten_contents == contents
 
 
-@pytest.mark.parametrize("release", releases_since("0.6.0"))
+@pytest.mark.parametrize("release", recorded_since("0.6.0"))
 async def test_own_store_of_an_instance_opens_and_loses_nothing_when_written(
-    release: str, tmp_path: Path
+    recording: Path, tmp_path: Path
 ) -> None:
-    expected = read_expected(release)
+    expected = read_expected(recording)
     tables = expected["instance_tables"] | pick(expected["tables"], "incidents")
-    path = extract(release, "notified.json", tmp_path)
+    path = extract(recording, "notified.json", tmp_path)
     assert to_plain(await NotifierStore(path).propose(())) == tables
     assert json.loads(SlotFile(path).read())["format"] == FORMAT_VERSION
     assert to_plain(await NotifierStore(path).read()) == tables
 
 
 @pytest.mark.parametrize("name", ["raft-log", "raft-both", "raft-snapshot"])
-@pytest.mark.parametrize("release", COMMIT_BY_RELEASE)
-def test_raft_directory_opens(release: str, name: str, tmp_path: Path) -> None:
-    expected = read_expected(release)
-    extract(release, f"{name}/raft.sqlite", tmp_path)
+@pytest.mark.parametrize("release", recorded_since("0.1.0"))
+def test_raft_directory_opens(recording: Path, name: str, tmp_path: Path) -> None:
+    expected = read_expected(recording)
+    extract(recording, f"{name}/raft.sqlite", tmp_path)
     member, machine = open_raft_directory(tmp_path)
     assert describe_machine(machine) == expected["tables"] | pick(
         expected["metadata"], "guard_wall"
@@ -178,10 +188,10 @@ def test_raft_directory_opens(release: str, name: str, tmp_path: Path) -> None:
         assert to_plain(member.snapshot.configuration) == raft["configuration"]
 
 
-@pytest.mark.parametrize("release", releases_since("0.2.0"))
-def test_saved_snapshot_opens(release: str, tmp_path: Path) -> None:
-    expected = read_expected(release)
-    saved_state = from_snapshot(extract(release, "snapshot.json", tmp_path).read_bytes(), "it")
+@pytest.mark.parametrize("release", recorded_since("0.2.0"))
+def test_saved_snapshot_opens(recording: Path, tmp_path: Path) -> None:
+    expected = read_expected(recording)
+    saved_state = from_snapshot(extract(recording, "snapshot.json", tmp_path).read_bytes(), "it")
     times = pick(expected["metadata"], "saved_wall", "guard_wall")
     assert describe(saved_state) == expected["tables"] | times
 
@@ -189,15 +199,15 @@ def test_saved_snapshot_opens(release: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("release", "name"),
     [
-        *((release, "configmap.json") for release in COMMIT_BY_RELEASE),
-        *((release, "configmap-xz.json") for release in releases_since("0.2.0")),
+        *((release, "configmap.json") for release in recorded_since("0.1.0")),
+        *((release, "configmap-xz.json") for release in recorded_since("0.2.0")),
     ],
 )
 def test_configmap_opens_and_loses_nothing_when_written(
-    release: str, name: str, tmp_path: Path
+    recording: Path, name: str, tmp_path: Path
 ) -> None:
-    expected = read_expected(release)
-    data = json.loads(extract(release, name, tmp_path).read_text())
+    expected = read_expected(recording)
+    data = json.loads(extract(recording, name, tmp_path).read_text())
     assert ("state.json.xz" in data) == (name == "configmap-xz.json")
     claimed_state = open_configmap(data)
     assert describe(claimed_state.saved_state) == expected["tables"] | expected["metadata"]
@@ -205,18 +215,18 @@ def test_configmap_opens_and_loses_nothing_when_written(
     assert open_configmap(dict(encode_configmap(claimed_state, "it"))) == claimed_state
 
 
-@pytest.mark.parametrize("release", releases_since("0.2.0"))
-def test_state_lines_of_a_journal_add_up_to_the_state(release: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", recorded_since("0.2.0"))
+def test_state_lines_of_a_journal_add_up_to_the_state(recording: Path, tmp_path: Path) -> None:
     reconstructed = ReconstructedState(on_skip=pytest.fail)
-    for line in read_journal(release, tmp_path):
+    for line in read_journal(recording, tmp_path):
         reconstructed.apply_line(line)
-    assert describe(SavedState(reconstructed.stored_state)) == read_expected(release)["tables"]
+    assert describe(SavedState(reconstructed.stored_state)) == read_expected(recording)["tables"]
 
 
-@pytest.mark.parametrize("release", releases_since("0.2.0"))
-def test_discovery_result_and_override_in_a_journal_decode(release: str, tmp_path: Path) -> None:
-    expected = read_expected(release)["journal"]
-    *_, discovery_line, lb_line = read_journal(release, tmp_path)
+@pytest.mark.parametrize("release", recorded_since("0.2.0"))
+def test_discovery_result_and_override_in_a_journal_decode(recording: Path, tmp_path: Path) -> None:
+    expected = read_expected(recording)["journal"]
+    *_, discovery_line, lb_line = read_journal(recording, tmp_path)
     event = EventDecoder(find_plan=pytest.fail).decode(discovery_line)
     assert describe_discovery(event.found) == expected["found"]
     assert describe_override(lb_line.endpoints[0]) == expected["override"]

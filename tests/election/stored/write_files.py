@@ -1,28 +1,23 @@
-"""Stores the contents of an ``expected.json`` in every form, with the encoders of 0.12.0.
+"""Stores the contents of an ``expected.json`` in every form, with today's encoders.
 
-`record` runs this file on that release's source, so its imports need not exist today.
+`record` runs this file on a release's source, without its tests, so it imports only `dnslb`.
 """
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import reduce
 from pathlib import Path
-from types import SimpleNamespace, UnionType
+from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 from unittest.mock import patch
 
-import trio
+from msgspec import structs
 
 from dnslb import __version__
-from dnslb.compat.address_override_encoding import encode_override
-from dnslb.compat.replicated_facts import FactsUpdate, full_update, update_for
 from dnslb.decide.events_and_actions import Committed, EndpointsDiscovered, StateLoaded
-from dnslb.decide.overrides.ledger import OverrideLedger
-from dnslb.decide.state.undeclared_names import Tombstone
 from dnslb.election import state_codec
 from dnslb.election.kubernetes import configmap_codec
 from dnslb.election.kubernetes.configmap_codec import ClaimedState, StateClaim, encode_configmap
@@ -39,64 +34,46 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage import command_codec
 from dnslb.election.raft.storage.command_codec import (
-    DELTA_VERSION,
+    COMMAND_VERSION,
+    ConvertState,
     RecordMarkers,
+    ReplicatedChange,
     encode_cmd,
     split_command,
-    version_needed,
 )
+from dnslb.election.raft.storage.decision_diff import diff_decisions
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
-from dnslb.election.singleton import SlotFile, StateFileStore
+from dnslb.election.singleton import SlotFile
 from dnslb.election.state_codec import SavedState
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventEncoder
 from dnslb.journal.codec.line_format import EndpointLine, HeaderLine, LoadBalancerLine
-from dnslb.model.balancers.discovered_names import (
-    CLAIMED,
-    DECLARED,
-    UNDECLARED,
-    Declaration,
-    encode_declarations,
-)
-from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
-from dnslb.model.operator_commands import (
-    Approval,
-    Approve,
-    ClearPauses,
-    CommandRecord,
-    Override,
-    Pause,
-    RejectHeldChanges,
-    RemoveSettledEntries,
-    RequestDeletion,
-    SetPause,
-)
-from dnslb.model.override_records import OverrideRecord
-from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import TABLE_NAMES, Facts, RecordFacts, diff_facts
-from dnslb.model.state.stored_state import (
-    ActivateConfig,
-    RecordAutoChecks,
-    RecordDecisions,
-    RecordDiscovered,
-    RecordIncidents,
-    StoredState,
-)
+from dnslb.model.grouping import group_by
+from dnslb.model.operator_commands import Override
+from dnslb.model.override_records import OverrideRecords, records_to_rows
+from dnslb.model.state.notifier_state import NotifierState
+from dnslb.model.state.stored_state import RecordDecisions, State, command_key
+from dnslb.model.state.tables import diff_tables
 
 Plain = dict[str, Any]
-Command = tuple[Any, ...]
-"""The changes of one commit."""
 
+FIELD_BY_RECORDED_NAME = {
+    "discovered": "discovered_endpoints",
+    "lost": "withdrawal_ages",
+    "prints": "by_name",
+}
+"""The fields that have another name in the ``expected.json`` files."""
 STEP_S = 10.0
-"""The time between two stages of the history."""
-PART_BYTES = 600
+"""The time between the earlier state and the expected one."""
+PART_BYTES = 2000
 """Small enough to split some Raft commands, but not all."""
 OBSOLETE_KEY = "gone.example.org"
+NONCE = "a1b2c3"
 
 
-# -------------------------------------------------------------------- from plain values to changes
+# --------------------------------------------------------------------- from plain values to states
 
 
 def build(kind: Any, plain: Any) -> Any:
@@ -112,7 +89,9 @@ def build(kind: Any, plain: Any) -> Any:
     if kind is bytes:
         return bytes.fromhex(plain)
     if isinstance(plain, dict):
-        return build_row(kind, plain)
+        kinds = get_type_hints(kind)
+        fields = {FIELD_BY_RECORDED_NAME.get(name, name): value for name, value in plain.items()}
+        return kind(**{name: build(kinds[name], value) for name, value in fields.items()})
     if isinstance(plain, list):
         is_uniform = origin is frozenset or arguments[-1] is Ellipsis
         kinds = arguments[:1] * len(plain) if is_uniform else arguments
@@ -122,130 +101,31 @@ def build(kind: Any, plain: Any) -> Any:
     return kind(*plain.split(" ")) if hasattr(kind, "_fields") else plain
 
 
-def build_row(kind: Any, plain: Plain) -> Any:
-    """Return an instance of the class ``kind``, whose other fields have their defaults."""
-    if kind is Target and "cordoned_node" in plain:
-        fields = dict(plain)
-        node = fields.pop("cordoned_node")
-        return build_row(kind, fields).as_cordoned(node)
-    kinds = get_type_hints(kind)
-    return kind(**{name: build(kinds[name], value) for name, value in plain.items()})
+def build_state(tables: Plain) -> State:
+    """Undo `plain_form.describe`."""
+    fields = dict(tables)
+    zones = fields.pop("zones")
+    for table, part in (("zone_locations", "location"), ("zone_holders", "holder")):
+        fields[table] = {name: zone[part] for name, zone in zones.items() if part in zone}
+    fields["commands"] = {command_key(row["revision"]): row for row in tables["commands"]}
+    fields["released_addresses"] = group_by(tables["released_addresses"], lambda row: row["name"])
+    records = build(OverrideRecords, fields.pop("overrides"))
+    return structs.replace(build(State, fields), overrides=records_to_rows(records))
 
 
-def sources_of(tables: Plain) -> dict[str, tuple[Target, ...]]:
-    """Return the discovered endpoints and names, as discovery reports them."""
-    sources = build(Mapping[str, tuple[Target, ...]], tables.get("discovered", {}))
-    for prefix, table in ((DECLARED, "declarations"), (CLAIMED, "claims")):
-        for name, rows in tables.get(table, {}).items():
-            sources[prefix + name] = encode_declarations(build(tuple[Declaration, ...], rows))
-    for name, row in tables.get("tombstones", {}).items():
-        sources[UNDECLARED + name] = build(Tombstone, row).encode()
-    return sources
-
-
-def facts_of(tables: Plain) -> Facts:
-    """Return the facts, apart from the override records."""
-    return build(Facts, {n: tables[n] for n in TABLE_NAMES if n in tables and n != "overrides"})
-
-
-def decisions_of(tables: Plain, old: Plain) -> RecordDecisions:
-    """Return the change of the owned RRsets, the guard and the zones."""
-    owned = changed_rows(old.get("owned", {}), tables["owned"])
-    if released := tables.get("released_addresses"):
-        key = list(tables["owned"])[-1]
-        owned[key] = {**tables["owned"][key], "released": released}
-    old_zones = old.get("zones", {})
-    zones = changed_rows(old_zones, tables.get("zones", {}))
-    places = {name: (zone or {}).get("location", "") for name, zone in zones.items()}
-    naming = {
-        name: zone and zone["holder"]
-        for name, zone in zones.items()
-        if "holder" in (zone or old_zones[name])
-    }
-    fields = {"owned": owned, "guard": tables["guard"], "places": places, "naming": naming}
-    return build(RecordDecisions, fields)
-
-
-def changed_rows(old: Plain, new: Plain) -> Plain:
-    """Return None for each removed row, and the new and changed rows."""
-    removed_rows = {key: None for key in old if key not in new}
-    return removed_rows | {key: row for key, row in new.items() if row != old.get(key)}
-
-
-def override_changes(tables: Plain, state: StoredState) -> Command:
-    """Return the changes by which the ledger stores the records and their copies."""
-    ledger = OverrideLedger()
-    ledger.update(state, Settings(), ())
-    return ledger._changes_to(build(tuple[OverrideRecord, ...], tables["overrides"]))
-
-
-def commands_between(old: Plain, tables: Plain, state: StoredState) -> Iterator[Command]:
-    """Yield the commands that change ``state``, which has the ``old`` tables, to ``tables``."""
-
-    def rows(table: str) -> Plain:
-        return changed_rows(old.get(table, {}), tables.get(table, {}))
-
-    def new_rows(table: str, kind: type) -> Plain:
-        return {key: build(kind, row) for key, row in rows(table).items() if row}
-
-    def removed(table: str) -> tuple[str, ...]:
-        return tuple(key for key, row in rows(table).items() if row is None)
-
-    history = tables.get("commands", [])[len(old.get("commands", [])) :]
-    yield (*override_changes(tables, state), *(build(CommandRecord, row) for row in history))
-    yield (*map(SetPause, new_rows("pauses", Pause).values()), ClearPauses(removed("pauses")))
-    yield (Approve(tuple(new_rows("approvals", Approval).values())),)
-    yield (RejectHeldChanges(tuple(new_rows("rejections", Approval).values())),)
-    yield tuple(RequestDeletion(*item) for item in new_rows("deletions", Approval).items())
-    settled_ids = removed("approvals") + removed("rejections")
-    yield (RemoveSettledEntries(settled_ids, removed("deletions")),)
-    activation = build(ActivateConfig, {"precedent": tables["active_config"]})
-    if old:
-        yield (decisions_of(tables, old),)
-        yield (activation,)
-    else:
-        # Raft stores decisions in full if the command has other changes too.
-        yield (decisions_of(tables, old), activation)
-    yield from optional_commands(old, tables)
-
-
-def optional_commands(old: Plain, tables: Plain) -> Iterator[Command]:
-    """Yield the commands for the tables that a simple installation leaves empty."""
-    yield (RecordDiscovered(changed_rows(sources_of(old), sources_of(tables))),)
-    checks = changed_rows(old.get("auto_checks", {}), tables["auto_checks"])
-    yield (build(RecordAutoChecks, {"checks_by_lb": checks}),)
-    yield (build(RecordIncidents, {"incidents": tables["incidents"]}),)
-    if facts_change := diff_facts(facts_of(old), facts_of(tables)):
-        yield (facts_change,)
-
-
-# ------------------------------------------------------------------------------------- the history
-
-
-def earlier_tables(tables: Plain, age_s: float) -> Plain:
-    """Return the tables as they were ``age_s`` ago.
-
-    Each lacks its last row, and has an obsolete one instead.
-    """
-    earlier = {name: earlier_rows(rows) for name, rows in tables.items()}
-    for table, id_field in (
-        ("pauses", "scope"),
-        ("approvals", "held_id"),
-        ("rejections", "held_id"),
-    ):
-        earlier[table][OBSOLETE_KEY] = {**earlier[table][OBSOLETE_KEY], id_field: OBSOLETE_KEY}
-    earlier["overrides"].append(obsolete_override(tables))
-    earlier["active_config"] = {"digest": "0" * 16}
-    guard = younger(tables["guard"], age_s)
+def earlier_tables(tables: Plain) -> Plain:
+    """Return the tables `STEP_S` earlier. Each lacks its last row; most have an obsolete one."""
+    guard = younger(tables["guard"])
     guard["held"] = earlier_rows(guard["held"], f"{OBSOLETE_KEY} A")
-    for name in guard.keys() & {"flaps", "lost"}:
+    for name in ("flaps", "lost"):
         guard[name] = earlier_rows(guard[name], f"{OBSOLETE_KEY} 192.0.2.99")
-    if "kept_out" in guard:
-        guard["kept_out"] = [*guard["kept_out"][:-1], f"{OBSOLETE_KEY} 192.0.2.99"]
-    earlier["guard"] = guard
-    earlier["owned"] = earlier_rows(tables["owned"], f"{OBSOLETE_KEY} A")
-    earlier.pop("released_addresses", None)
-    return earlier
+    guard["kept_out"] = [*guard["kept_out"][:-1], f"{OBSOLETE_KEY} 192.0.2.99"]
+    return {
+        **{name: earlier_rows(rows) for name, rows in tables.items()},
+        "owned": earlier_rows(tables["owned"], f"{OBSOLETE_KEY} A"),
+        "guard": guard,
+        "active_config": {"digest": "0" * 16},
+    }
 
 
 def earlier_rows(rows: Any, obsolete_key: str = OBSOLETE_KEY) -> Any:
@@ -255,62 +135,16 @@ def earlier_rows(rows: Any, obsolete_key: str = OBSOLETE_KEY) -> Any:
     return {**dict(kept_items), obsolete_key: last_row}
 
 
-def obsolete_override(tables: Plain) -> Plain:
-    newest = tables["overrides"][-1]
-    subject = "tcp://192.0.2.99:80"
-    return {
-        **{name: newest[name] for name in ("reason", "by")},
-        "created_wall": newest["created_wall"] - 1,
-        "kind": "drain",
-        "selector": subject,
-        "lb": OBSOLETE_KEY,
-        "covered": [{"lb": OBSOLETE_KEY, "subject": subject}],
-    }
-
-
-def younger(plain: Any, by_s: float, name: str = "") -> Any:
-    """Return a part of the guard, called ``name``, with all its ages reduced by ``by_s``."""
+def younger(plain: Any, name: str = "") -> Any:
+    """Return a part of the guard, called ``name``, with all its ages reduced by `STEP_S`."""
     if name == "lost":
-        return {key: age_s - by_s for key, age_s in plain.items()}
+        return {key: age_s - STEP_S for key, age_s in plain.items()}
     if isinstance(plain, dict):
-        return {key: younger(value, by_s, key) for key, value in plain.items()}
-    return plain - by_s if name.endswith("age_s") and plain is not None else plain
-
-
-def history_of(expected: Plain) -> list[tuple[float, list[Command]]]:
-    """Return three stages, each with its time and its commands, that end in the expected tables.
-
-    The first stores rows, the second only ages the guard, and the third adds and removes rows.
-    """
-    tables = expected["tables"]
-    last_wall = expected["metadata"]["guard_wall"]
-    first_tables = earlier_tables(tables, 2 * STEP_S)
-    second_tables = earlier_tables(tables, STEP_S)
-    first_commands = list(commands_between({}, first_tables, StoredState()))
-    second_commands = [(decisions_of(second_tables, first_tables),)]
-    state = reduce(apply_command, first_commands + second_commands, StoredState())
-    return [
-        (last_wall - 2 * STEP_S, first_commands),
-        (last_wall - STEP_S, second_commands),
-        (last_wall, list(commands_between(second_tables, tables, state))),
-    ]
-
-
-def apply_command(state: StoredState, command: Command) -> StoredState:
-    return reduce(StoredState.apply, command, state)
+        return {key: younger(value, key) for key, value in plain.items()}
+    return plain - STEP_S if name.endswith("age_s") and plain is not None else plain
 
 
 # -------------------------------------------------------------------------------------- the stores
-
-
-async def write_state_file(path: Path, metadata: Plain, commands: Sequence[Command]) -> None:
-    clock = SimpleNamespace(now=lambda: Now(0.0, 0.0, metadata["guard_wall"]))
-    SlotFile(path).write(state_codec.to_bytes(build(SavedState, metadata)))
-    store = StateFileStore(path, clock)
-    for command in commands:
-        await store.propose(command)
-    clock.now = lambda: Now(0.0, 0.0, metadata["saved_wall"])
-    await store.record_clean_stop()
 
 
 def write_configmaps(directory: Path, saved_state: SavedState, claim: Plain) -> None:
@@ -322,48 +156,58 @@ def write_configmaps(directory: Path, saved_state: SavedState, claim: Plain) -> 
     (directory / "configmap-xz.json").write_text(json.dumps(data))
 
 
-def raft_commands(machine: ReplicatedStateMachine, command: Command, wall: float) -> list[bytes]:
-    """Return the log entries by which the leader replicates a command, as `RaftStateStore` does."""
-    facts_changes = [change for change in command if isinstance(change, RecordFacts)]
-    changes = tuple(change for change in command if not isinstance(change, RecordFacts))
-    if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
-        changes = (machine.as_diff(changes[0]),)
-    if not command:
-        changes = (full_update(machine.state.facts),)
-    elif (update := update_for(machine.state.facts, facts_changes)) != FactsUpdate():
-        changes = (*changes, update)
-    data = encode_cmd(changes, proposer="a1b2c3", now_wall=wall)
-    with patch.object(command_codec, "PART_BYTES_MAX", PART_BYTES):
-        parts = split_command(data, nonce="a1b2c3", wall=wall)
-    version = version_needed(changes) if len(parts) == 1 else DELTA_VERSION
-    return [encode_regular_command(part, version) for part in parts]
+def decisions_between(old: State, new: State) -> RecordDecisions:
+    def changed_rows(table: str, removal: object = None) -> Plain:
+        old_rows = old.table(table)
+        new_rows = new.table(table)
+        removals = dict.fromkeys((key for key in old_rows if key not in new_rows), removal)
+        return removals | {key: row for key, row in new_rows.items() if row != old_rows.get(key)}
+
+    locations = changed_rows("zone_locations", removal="")
+    return RecordDecisions(
+        changed_rows("owned"), new.guard, locations, changed_rows("zone_holders")
+    )
 
 
-def write_raft_directories(
-    directory: Path, raft: Plain, history: Sequence[tuple[float, list[Command]]]
-) -> None:
-    """Write the same log with no snapshot, with one in the last stage, and with one at its end."""
+def raft_commands(old: State, new: State, wall: float, zones: list[str]) -> Iterator[bytes]:
+    """Yield a log with every kind of command, which ends in the state ``new`` at ``wall``."""
+
+    def encode(change: ReplicatedChange, at_wall: float) -> list[bytes]:
+        data = encode_cmd((change,), proposer=NONCE, now_wall=at_wall)
+        with patch.object(command_codec, "PART_BYTES_MAX", PART_BYTES):
+            parts = split_command(data, nonce=NONCE, wall=at_wall)
+        return [encode_regular_command(part, COMMAND_VERSION) for part in parts]
+
+    old_wall = wall - STEP_S
+    # A conversion applies only after a command of version 7 or earlier; an empty one will do.
+    yield encode_regular_command(encode_cmd((), proposer=NONCE, now_wall=old_wall), 7)
+    first_decisions = decisions_between(State(), old)
+    undecided = structs.replace(old, owned={}, guard=State().guard)
+    for change in (ConvertState(undecided), first_decisions, RecordMarkers(tuple(zones[:1]))):
+        yield from encode(change, old_wall)
+    decisions = decisions_between(old, new)
+    decided = old.apply(decisions)
+    rows = diff_tables(decided, structs.replace(new, owned=decided.owned))
+    step = diff_decisions(decisions, old.guard, since_wall=old_wall)
+    for change in (rows, step, RecordMarkers(tuple(zones[1:]))):
+        yield from encode(change, wall)
+
+
+def write_raft_directories(directory: Path, raft: Plain, commands: Iterator[bytes]) -> None:
+    """Write the same log with no snapshot, with one within a split command, and one at its end."""
     configuration = build(RaftConfiguration, raft["configuration"])
     term = raft["hard_state"]["term"]
     entries = [FIRST_ENTRY, bootstrap_entry(configuration), RaftEntry(NO_OP, 3, term)]
     machine = ReplicatedStateMachine()
-    snapshots_by_stage = []
-    for (wall, commands), zone in zip(history, raft["marked_zones"], strict=True):
-        snapshots_by_stage.append([])
-        # The empty command stands for the leader's resending of all facts.
-        resending = [()] if len(commands) == 1 else []
-        for command in (*commands, *resending, (RecordMarkers((zone,)),)):
-            for data in raft_commands(machine, command, wall):
-                index = len(entries) + 1
-                entries.append(RaftEntry(data, index, term))
-                machine.apply(index, data[2:])
-                snapshot = RaftSnapshot(index, term, configuration, 2, machine.save()())
-                snapshots_by_stage[-1].append(snapshot)
+    snapshots: dict[str, RaftSnapshot | None] = {"raft-log": None}
+    for index, command in enumerate(commands, len(entries) + 1):
+        entries.append(RaftEntry(command, index, term))
+        is_complete = machine.apply(index, command[1], command[2:]) is not None
+        if machine.can_save:
+            name = "raft-snapshot" if is_complete else "raft-both"
+            snapshots[name] = RaftSnapshot(index, term, configuration, 2, machine.save()())
     hard_state = HardState(**raft["hard_state"], commit=len(entries))
-    # The stage begins with a split command, so its first snapshot has a part of that.
-    first_snapshot, *_, last_snapshot = snapshots_by_stage[-1]
-    variants = {"raft-log": None, "raft-both": first_snapshot, "raft-snapshot": last_snapshot}
-    for name, snapshot in variants.items():
+    for name, snapshot in snapshots.items():
         (directory / name).mkdir()
         store = SqliteStore(directory / name)
         incarnation = configuration.members[0].incarnation
@@ -373,24 +217,19 @@ def write_raft_directories(
         store.close()
 
 
-def write_journal(path: Path, expected: Plain, states: Sequence[StoredState]) -> None:
-    """Write a loaded state, its changes, a discovery result and a name with an override."""
-    wall = expected["metadata"]["saved_wall"]
+def write_journal(path: Path, journal: Plain, old: State, new: State, wall: float) -> None:
+    """Write a loaded state, its change, a discovery result and a name with an override."""
     now = Now(100.0, 100.0, wall)
-    first_state, *later_states = states
-    events = [
-        StateLoaded(first_state, 0.0),
-        *(Committed(ticket, state) for ticket, state in enumerate(later_states, 1)),
-        EndpointsDiscovered(sources_of(expected["journal"]["found"])),
-    ]
+    discovered = build(State, journal["found"]).discovered
+    events = [StateLoaded(old, 0.0), Committed(1, new), EndpointsDiscovered(discovered)]
     encoder = EventEncoder()
-    override = encode_override(build(Override, expected["journal"]["override"]))
+    override = build(Override, journal["override"])
     endpoint = EndpointLine(
         "tcp://192.0.2.2:80", "up", 1, 0, 0, "drained", wall, False, 0, "", override
     )
     addresses = ["192.0.2.1"]
     lines = [
-        HeaderLine(1, f"one@{wall}", "one", __version__, wall, first=True),
+        HeaderLine(line_format.FORMAT_VERSION, f"one@{wall}", "one", __version__, wall, first=True),
         *(line for event in events for line in encoder.encode_event(event, now)),
         LoadBalancerLine(
             *(wall, override.lb, "example.org", "degraded", 1, addresses, addresses, "", ""),
@@ -401,25 +240,27 @@ def write_journal(path: Path, expected: Plain, states: Sequence[StoredState]) ->
     path.write_bytes(b"".join(line_format.to_bytes(line) + b"\n" for line in lines))
 
 
-async def write_files(expected: Plain, directory: Path) -> None:
-    metadata = expected["metadata"]
-    history = history_of(expected)
-    commands = [command for _, stage_commands in history for command in stage_commands]
-    states = [reduce(apply_command, history[0][1], StoredState())]
-    for command in commands[len(history[0][1]) :]:
-        states.append(apply_command(states[-1], command))
-    await write_state_file(directory / "state.json", metadata, commands)
-    instance_commands = [(RecordIncidents(states[-1].incidents),)]
-    instance_commands.append((RecordFacts(facts_of(expected["instance_tables"])),))
-    await write_state_file(directory / "notified.json", metadata, instance_commands)
-    saved_state = replace(build(SavedState, metadata), state=states[-1])
+def write_files(expected: Plain, directory: Path) -> None:
+    old = build_state(earlier_tables(expected["tables"]))
+    new = build_state(expected["tables"])
+    saved_state = replace(build(SavedState, expected["metadata"]), state=new)
+    saved_wall = saved_state.saved_wall
+    guard_wall = saved_state.guard_wall
+
+    state_file = SlotFile(directory / "state.json")
+    state_file.write(state_codec.to_bytes(replace(saved_state, state=old)))
+    state_file.write(state_codec.to_bytes(saved_state))
+    own_state = build(NotifierState, expected["instance_tables"])
+    own_state = structs.replace(own_state, incidents=new.incidents)
+    SlotFile(directory / "notified.json").write(state_codec.notifier_state_to_bytes(own_state))
     write_configmaps(directory, saved_state, expected["claim"])
-    write_raft_directories(directory, expected["raft"], history)
+    commands = raft_commands(old, new, guard_wall, expected["raft"]["marked_zones"])
+    write_raft_directories(directory, expected["raft"], commands)
     # As `take_backup` does.
-    backup = SavedState(states[-1], saved_wall=metadata["saved_wall"], guard_wall=history[-1][0])
+    backup = SavedState(new, saved_wall=saved_wall, guard_wall=guard_wall)
     (directory / "snapshot.json").write_bytes(state_codec.to_bytes(backup))
-    write_journal(directory / "journal.jsonl", expected, states)
+    write_journal(directory / "journal.jsonl", expected["journal"], old, new, saved_wall)
 
 
 if __name__ == "__main__":
-    trio.run(write_files, json.loads(Path(sys.argv[1]).read_text()), Path(sys.argv[2]))
+    write_files(json.loads(Path(sys.argv[1]).read_text()), Path(sys.argv[2]))
