@@ -77,16 +77,16 @@ class _Activation(Struct):
 
 
 _TYPE_BY_KIND: Mapping[str, Any] = {
-    "approve": dict,
-    "clear-overrides": dict,
-    "clear-pauses": dict,
+    "approve": dict[str, list[Row]],
+    "clear-overrides": dict[str, list[Pair]],
+    "clear-pauses": dict[str, list[str]],
     "decided": _DecisionStep,
     "decisions": _Decisions,
     "deletion": dict,
-    "drop": dict,
-    "found": dict,
-    "incidents": dict,
-    "overrides": dict,
+    "drop": dict[str, list[Row]],
+    "found": dict[str, dict[str, Row]],
+    "incidents": dict[str, list[Row]],
+    "overrides": dict[str, list[Row]],
     "pause": dict,
     "put-in-force": _Activation,
     "settle": _Settlement,

@@ -120,7 +120,8 @@ def stored_subject(endpoint_id: str) -> str:
 
 
 def copy_key(copy: Row) -> Pair:
-    return copy["lb"], stored_subject(copy["endpoint"])
+    lb, endpoint_id = msgspec.convert((copy["lb"], copy["endpoint"]), Pair)
+    return lb, stored_subject(endpoint_id)
 
 
 def read_document(content: bytes, second_content: bytes = b"") -> tuple[EarlierState, Header]:

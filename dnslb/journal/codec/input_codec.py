@@ -336,7 +336,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
         notice = msgspec.json.decode(raw_json, type=_StoredZoneNotice)
         return notice.rate_limit or ZonesPossiblyChanged(notice.zones)
     if name == "found":  # The name of "discovered" in format 1.
-        fields_by_name = msgspec.json.decode(raw_json)
+        fields_by_name = msgspec.json.decode(raw_json, type=dict)
         discovered, _ = unpack_sources(fields_by_name.pop("found"))
         return replace(msgspec.convert(fields_by_name, EndpointsDiscovered), found=discovered)
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
