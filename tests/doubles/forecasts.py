@@ -10,11 +10,12 @@ from collections.abc import Sequence
 
 from dnslb.decide.steps import run_to_completion
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
-from dnslb.model.operator_commands import Command, Cordon, OperatorState
+from dnslb.model.operator_commands import Command, Cordon
 from dnslb.model.state.stored_state import State
 from dnslb.model.views.command_forecast import CommandForecast, CommandOutcome, NameOutcome
 from dnslb.model.views.status import LoadBalancerView, Status
 from tests.decide.controller_sim import ControllerSim, settings
+from tests.state_changes import set_overrides
 
 
 def forecast_in(sim: ControllerSim, commands: Sequence[Command]) -> CommandForecast:
@@ -40,7 +41,7 @@ def _sim_like(views: Sequence[LoadBalancerView], status: Status) -> ControllerSi
     sim = ControllerSim(
         settings(*map(_to_balancer, views), adopt_existing=True),
         zones=tuple(view.name for view in views),
-        state=State(OperatorState(by_key, status.operator.pauses)),
+        state=State(pauses=status.operator.pauses).apply(set_overrides(*by_key.values())),
         now=status.at,
     )
     for view in views:

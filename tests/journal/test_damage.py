@@ -148,14 +148,16 @@ async def test_queries_survive_damage_and_name_the_file(recording, tmp_path, cap
         assert not [record for record in caplog.records if record.exc_info], seed
 
 
-@pytest.mark.parametrize("replacement", [b'"episodes":7', b'"episodes'], ids=["checksum", "syntax"])
+@pytest.mark.parametrize(
+    "replacement", [b'"guard_wall":-', b'"guard_wall'], ids=["checksum", "syntax"]
+)
 async def test_lines_after_a_damaged_one_are_used(recording, tmp_path, caplog, replacement) -> None:
     source, _ = recording
     directory = shutil.copytree(source / "a", tmp_path / "a")
     queries = HistoryQueries(JournalArchive(directory))
     intact = await queries.query_changes(0), await queries.query_events(0, [])
     path = list_journal_files(directory)[0]
-    write_lines(path, [b"".join(read_raw_lines(path)).replace(b'"episodes":', replacement, 1)])
+    write_lines(path, [b"".join(read_raw_lines(path)).replace(b'"guard_wall":', replacement, 1)])
     damaged = await queries.query_changes(0), await queries.query_events(0, [])
     for before, after in zip(intact, damaged, strict=True):
         assert after.value == before.value

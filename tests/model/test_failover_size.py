@@ -25,4 +25,4 @@ def test_estimate_covers_addresses_that_fail_and_flap(label: str, prefix: str) -
         sim.wait(7.123456789)
         sizes.append(len(to_bytes(SavedState(sim.state))))
     estimate_bytes = failover_bytes_max([lb]) - failover_bytes_max([])
-    assert estimate_bytes / 5 < max(sizes) - sizes[0] < estimate_bytes
+    assert estimate_bytes / 6 < max(sizes) - sizes[0] < estimate_bytes

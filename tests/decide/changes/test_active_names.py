@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from dnslb.decide.changes.active_names import ROLLOUT_S_MAX, ActiveNameTracker
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
@@ -107,7 +108,7 @@ def test_restart_with_the_previous_names_counts_as_an_old_file_only_during_a_rol
     leader = reload(start_leader(WWW), WWW, API)
     rows = leader.state.active_names
     aged_rows = {n: replace(row, since_wall=row.since_wall - age_s) for n, row in rows.items()}
-    leader.state = replace(leader.state, facts=State(active_names=aged_rows))
+    leader.state = structs.replace(leader.state, active_names=aged_rows)
     assert alerts(take_over(start_follower(leader, WWW), leader)) == [alert]
 
 

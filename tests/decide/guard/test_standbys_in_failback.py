@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import GuardSettings, Settings
-from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
@@ -272,7 +270,7 @@ def test_restart_does_not_release_a_hold_whose_reason_is_unchanged(is_reason_sto
     sim.wait(70)
     held_ids = sim.held_ids()
     if not is_reason_stored:
-        sim.state = replace(sim.state, facts=State())
+        sim.state = structs.replace(sim.state, hold_reasons={})
     sim = restarted(sim)
     sim.vote_all({IP_A: "down", IP_B: "up"})
     sim.wait(5)

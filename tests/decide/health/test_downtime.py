@@ -79,7 +79,7 @@ def test_row_of_an_older_release_keeps_all_its_time():
     """That release renewed no row, so its age is no sign of downtime."""
     sim = failing_for(3)
     rows = {key: replace(row, renewal_s=None) for key, row in sim.state.failures.items()}
-    sim.state = replace(sim.state, facts=structs.replace(sim.state, failures=rows))
+    sim.state = structs.replace(sim.state, failures=rows)
     sim = restarted_after(sim, 100)
     sim.vote_all({A: "down", B: "up"})
     assert blocked_sentences(sim)

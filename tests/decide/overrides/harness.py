@@ -4,16 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from msgspec import structs, to_builtins
-
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.election.migration import override_copies
-from dnslb.election.migration.earlier_state import EarlierState
-from dnslb.election.migration.upgrade import upgrade
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.override_records import records_from_rows
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.decide.migrated_overrides import copies_of, with_migrated
 
 WWW = "www.example.org"
 API = "api.example.org"
@@ -53,7 +48,5 @@ def restart(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
 
 def restart_after_older_leader(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     """Restart from the migrated state of a release that stored only copies of the records."""
-    copies = override_copies._project(records_from_rows(sim.state.overrides))
-    earlier = EarlierState(copies={key: to_builtins(copy) for key, copy in copies.items()})
-    sim.state = structs.replace(sim.state, overrides=upgrade(earlier).overrides)
+    sim.state = with_migrated(sim.state, copies_of(sim.state))
     return restart(sim, *lbs)

@@ -13,8 +13,8 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import CommandKind, Override
 from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.migrated_overrides import with_migrated
 from tests.decide.overrides.harness import with_sites
-from tests.state_changes import set_overrides
 
 IP_1, IP_2, IP_3 = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 LB_A, LB_B, LB_C = (make_balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
@@ -76,7 +76,7 @@ def test_override_of_an_earlier_release_does_not_spread() -> None:
     old_override = Override(
         LB_A.name, LB_A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0
     )
-    sim = start_sim(LB_A, LB_B, state=State().apply(set_overrides(old_override)))
+    sim = start_sim(LB_A, LB_B, state=with_migrated(State(), [old_override]))
     assert (sim.dns(LB_A.name), sim.dns(LB_B.name)) == ((IP_1,), (IP_1, IP_2))
 
 

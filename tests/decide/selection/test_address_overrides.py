@@ -25,7 +25,7 @@ from dnslb.model.operator_commands import CommandKind, Override
 from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
-from tests.state_changes import set_overrides
+from tests.decide.migrated_overrides import copies_of, with_migrated
 
 WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 OLD_URL, NEW_URL, TLS_URL = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
@@ -66,7 +66,7 @@ def vote_and_settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
 
 def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
     return vote_and_settle(
-        ControllerSim(settings(lb), state=State().apply(set_overrides(*overrides))).start()
+        ControllerSim(settings(lb), state=with_migrated(State(), overrides)).start()
     )
 
 
@@ -103,7 +103,7 @@ def test_override_holds_under_a_new_check_until_it_is_cleared(
     assert sim.command(kind, subject, lb=lb).ok
     sim = change(vote_and_settle(sim), www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
-    assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)], "older releases know this key"
+    assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)]
     assert "address-reused" not in sim.alert_kinds()
     assert sim.command("clear", subject, lb=lb).ok
     assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
@@ -416,7 +416,8 @@ def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
     assert sim.command("drain", IP_2).ok
     reload(sim, www_lb(NEW_URL) if saw_change else initial_lb)
     force_override = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
-    sim.state = sim.state.apply(set_overrides(force_override))
+    copies = [*copies_of(sim.state), force_override]
+    sim.state = with_migrated(sim.state, copies, keeps_records=True)
     for _ in range(2):
         sim = restart_controller(sim, www_lb(NEW_URL))
         assert sim.dns(WWW) == (IP_1, IP_2)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import (
     CommandReceived,
@@ -128,12 +129,10 @@ def test_rejection_survives_restart_and_leader_change(
 ) -> None:
     sim, votes_by_ip = sim_with_rejected_change(held)
     if storing_version == "0.3.0":
-        operator_state = sim.state.operator
         rejections_by_id = {
-            i: replace(rejection, lb="", kind="")
-            for i, rejection in operator_state.rejections.items()
+            i: replace(rejection, lb="", kind="") for i, rejection in sim.state.rejections.items()
         }
-        sim.state = replace(sim.state, operator=replace(operator_state, dropped=rejections_by_id))
+        sim.state = structs.replace(sim.state, rejections=rejections_by_id)
     old_rejections_by_id, old_addresses = sim.state.operator.rejections, sim.dns(WWW)
     sim = change(sim, votes_by_ip)
     assert (sim.state.operator.rejections, sim.dns(WWW)) == (old_rejections_by_id, old_addresses)

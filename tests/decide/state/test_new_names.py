@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec import structs
 
 from dnslb.control.client_impact import client_impact
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
-from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
     DOMAIN,
@@ -145,9 +143,9 @@ def test_name_that_had_records_before_pages():
     assert not sim.state.new_names
 
 
-def test_name_pages_once_an_older_release_has_dropped_its_mark():
+def test_name_without_a_stored_mark_pages():
     sim = declare(make_sim().start(), "down")
-    sim = restart(sim, state=replace(sim.state, facts=State()))
+    sim = restart(sim, state=structs.replace(sim.state, new_names={}))
     check(sim, "down", 5)
     assert is_paging(sim)
 

@@ -16,6 +16,7 @@ from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.decide.migrated_overrides import copies_of, with_migrated
 from tests.decide.state.discovery_setup import discover_addresses, discovering_balancer
 
 ZONE, WWW = "example.org", "www.example.org"
@@ -445,11 +446,8 @@ def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgr
 ) -> None:
     sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
-    operator_state = sim.state.operator
-    overrides_by_key = {
-        key: replace(override, decided_for=()) for key, override in operator_state.overrides.items()
-    }
-    sim.state = replace(sim.state, operator=replace(operator_state, overrides=overrides_by_key))
+    copies = [replace(copy, decided_for=()) for copy in copies_of(sim.state)]
+    sim.state = with_migrated(sim.state, copies)
     sim = vote_and_wait(
         restart(vote_and_wait(restart(sim, *providers)), EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     )
