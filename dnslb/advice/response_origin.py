@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.api.text import plural
-from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
+from dnslb.model.balancers.auto_checks import is_options_check, is_website_check
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
@@ -33,7 +33,7 @@ def describe_origin(origin: OriginNote, urls_text: str, status: int = 0) -> str:
 
 def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
     """Return how to make ``monitors`` reach the application, beyond what they already do."""
-    is_auto_detected = all(map(is_page_check, monitors))
+    is_auto_detected = all(map(is_website_check, monitors))
     paths = [monitor.path or "/" for monitor in monitors if not is_options_check(monitor)]
     if origin in ("cache", "stale"):
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
@@ -100,7 +100,7 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
     groups: dict[tuple[OriginNote, int, bool], dict[Monitor, None]] = {}
     for check in checks:
         if check.origin is not None:
-            group_key = check.origin, check.status, is_page_check(check.monitor)
+            group_key = check.origin, check.status, is_website_check(check.monitor)
             groups.setdefault(group_key, {})[check.monitor] = None
     for (note, status, _), monitors in groups.items():
         first_url, *extras = dict.fromkeys(map(describe_check_url, monitors))

@@ -29,13 +29,7 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import ReportSource
-from dnslb.sources.receiver.codec import (
-    RECHECK_PREFIX,
-    REPORT_REQUEST_ENTRY,
-    FetchedMonitorList,
-    encode_statuses,
-    parse_monitors,
-)
+from dnslb.sources.receiver.codec import FetchedMonitorList, encode_statuses, parse_monitors
 
 T = TypeVar("T")
 NEVER = math.inf
@@ -128,7 +122,7 @@ class UpstreamSession:
             raise UpstreamError(message, was_reached=True) from error
         self._list_response = response
         # Not before the list is parsed, because recheck requests refer to it.
-        if response.supports_rechecks:
+        if response.is_rich:
             self.recheck_support_event.set()
         self._posted_votes = None
         if self.check_list is not None and fetched_list.monitors == self.check_list.monitors:
@@ -198,7 +192,6 @@ class UpstreamSession:
             expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
             origins_by_index=_reindex(report.origins, indices) if report else {},
             https_redirects={i for i, index in enumerate(indices) if index in redirects},
-            has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
             await self.upstream.post_statuses(body, rich=fetched_list.is_rich)
@@ -580,20 +573,18 @@ class HealthAgent:
         try:
             while True:
                 try:
-                    ids = await poll_client.poll_rechecks()
+                    requests = await poll_client.poll_rechecks()
                 except UpstreamError as error:
                     log.debug("%s", error)
                     failure_count += 1
                     await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
                     continue
                 failure_count = 0
-                if REPORT_REQUEST_ENTRY in ids:
+                if requests.send_report:
                     session.on_report_requested()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve_session`.
-                self._recheck_if_up(session.monitors_by_ids(ids))
-                prefixed_ids = (id_ for id_ in ids if id_.startswith(RECHECK_PREFIX))
-                forced_ids = [id_.removeprefix(RECHECK_PREFIX) for id_ in prefixed_ids]
-                self._force_recheck(session.monitors_by_ids(forced_ids))
+                self._recheck_if_up(session.monitors_by_ids(requests.doubted))
+                self._force_recheck(session.monitors_by_ids(requests.forced))
                 await trio.sleep(POST_INTERVAL_S_MIN)
         finally:
             await poll_client.aclose()

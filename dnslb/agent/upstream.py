@@ -23,14 +23,15 @@ from dnslb.net.http.client import (
     ResponseTooLarge,
 )
 from dnslb.net.tls import describe_untrusted_ca
-from dnslb.sources.receiver.codec import (
+from dnslb.sources.receiver.codec import RECHECK_POLL_TIMEOUT_S, decode_rechecks
+from dnslb.sources.receiver.media_types import (
     MONITORS_MEDIA_TYPE,
-    REASONS_HEADER,
-    RECHECK_HEADER,
+    PROTOCOL_VERSION,
     RECHECK_MEDIA_TYPE,
-    RECHECK_POLL_TIMEOUT_S,
-    decode_recheck_ids,
+    lists_media_type,
+    other_version,
 )
+from dnslb.sources.receiver.messages import RecheckRequests
 
 TIMEOUT_S = 3.0
 EXTRA_TIMEOUTS_S = (0.0, 3.0, 9.0)
@@ -47,7 +48,7 @@ IDLE_TIMEOUT_S = 60.0
 class UpstreamError(SourceError):
     """A request to an upstream failed; the message names the upstream.
 
-    ``was_reached`` is True if the upstream responded, so that other requests may still succeed.
+    ``was_reached`` is True if the upstream responded, and other requests may still succeed.
     """
 
     def __init__(self, message: str, *, was_reached: bool = False) -> None:
@@ -57,14 +58,10 @@ class UpstreamError(SourceError):
 
 @dataclass(frozen=True, slots=True)
 class MonitorListResponse:
-    """An upstream's unparsed monitor list, and the protocol features that it announced."""
+    """An upstream's unparsed monitor list, and its format."""
 
     body: bytes
     is_rich: bool
-    supports_rechecks: bool = False
-    """Whether the upstream supports `Upstream.poll_rechecks`."""
-    accepts_reasons: bool = False
-    """Whether a report to this upstream may say why a check was inconclusive."""
 
 
 class UpstreamClient:
@@ -106,12 +103,13 @@ class UpstreamClient:
         accept_header = f"{MONITORS_MEDIA_TYPE}, application/json;q=0.5"
         response = await self._request("GET", {"Accept": accept_header})
         content_type = response.headers.get("content-type", "")
-        return MonitorListResponse(
-            response.body,
-            content_type.partition(";")[0].strip().lower() == MONITORS_MEDIA_TYPE,
-            RECHECK_HEADER in response.headers,
-            REASONS_HEADER in response.headers,
-        )
+        if (version := other_version(content_type)) is not None:
+            raise UpstreamError(
+                f"{self.name}: the server speaks version {version} of the agent protocol, but this "
+                f"agent needs version {PROTOCOL_VERSION}; run the same release of dnslb on both"
+            )
+        is_rich = lists_media_type(content_type, MONITORS_MEDIA_TYPE)
+        return MonitorListResponse(response.body, is_rich)
 
     def new_long_poll_client(self) -> UpstreamClient:
         """Return a second client for this upstream, with its own connection for `poll_rechecks`."""
@@ -120,14 +118,14 @@ class UpstreamClient:
             self.url, self._agent_name, self._get_tls, address=self._address, timeout_s=timeout_s
         )
 
-    async def poll_rechecks(self) -> list[str]:
-        """Long-poll for the ids of monitors that other agents see failing.
+    async def poll_rechecks(self) -> RecheckRequests:
+        """Long-poll an upstream with the rich format for checks to run at once.
 
-        The list is empty if the poll expires. Raises `UpstreamError`.
+        There are no requests if the poll expires. Raises `UpstreamError`.
         """
         response = await self._request("GET", {"Accept": RECHECK_MEDIA_TYPE})
         try:
-            return decode_recheck_ids(response.body)
+            return decode_rechecks(response.body)
         except SourceError as error:
             raise UpstreamError(f"{self.name}: {error}", was_reached=True) from error
 

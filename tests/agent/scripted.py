@@ -17,6 +17,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.ports import DeliverReport, Observable
 from dnslb.sources.receiver.codec import WireMonitors
+from dnslb.sources.receiver.messages import RecheckRequests
 from tests.fake_clock import FakeClock
 from tests.reasons import decode_reasons
 
@@ -27,6 +28,13 @@ IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
 
 def fail_on_connect() -> ssl.SSLContext:
     raise AssertionError("no connection is made here")
+
+
+class _IdlePollClient(UpstreamClient):
+    """A long poll that never gets a request."""
+
+    async def poll_rechecks(self) -> RecheckRequests:
+        await trio.sleep_forever()
 
 
 class ScriptedUpstream(UpstreamClient):
@@ -41,7 +49,7 @@ class ScriptedUpstream(UpstreamClient):
         self.post_failure_message: str | None = None
         self.post_delay_s = 0.0
         self.fetch_times: list[float] = []
-        self.posts: list[tuple[float, list[dict[str, Any]]]] = []
+        self.posts: list[tuple[float, Any]] = []
         self.is_rich_per_post: list[bool] = []
         self.is_closed = False
         self.set_monitors(*monitors)
@@ -64,6 +72,9 @@ class ScriptedUpstream(UpstreamClient):
         self.posts.append((trio.current_time(), json.loads(body)))
         self.is_rich_per_post.append(rich)
 
+    def new_long_poll_client(self) -> UpstreamClient:
+        return _IdlePollClient(self.url, "fra-1", fail_on_connect)
+
     def _maybe_fail(self, failure_message: str | None) -> None:
         if failure_message is not None:
             raise UpstreamError(f"{self.url}: {failure_message}")
@@ -74,6 +85,10 @@ class ScriptedUpstream(UpstreamClient):
     @property
     def posted_votes(self) -> list[str]:
         """Summarize each post as up, down or not yet checked."""
+        if self.is_rich:
+            return [
+                "".join(r["vote"][0].upper() for r in post["results"]) for _, post in self.posts
+            ]
         return ["".join(vote_letter(status) for status in statuses) for _, statuses in self.posts]
 
 

@@ -46,17 +46,17 @@ async def test_announced_monitors_are_checked_and_results_posted(
     ]
 
 
-@pytest.mark.parametrize("is_rich", [False, True])
-async def test_presumed_failure_is_posted_as_healthy_until_it_is_confirmed(
-    start_agent: StartAgent, autojump_clock: MockClock, is_rich: bool
+async def test_presumed_failure_is_posted_again_once_it_is_confirmed(
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    """An older receiver would withdraw even a name's last address."""
-    upstream = ScriptedUpstream("a", MONITOR_1, is_rich=is_rich)
+    upstream = ScriptedUpstream("a", MONITOR_1, is_rich=True)
     agent_run = await start_agent(upstream)
     for message in ("presumed down", "timed out"):
         await agent_run.source.report_votes("D", {0: message})
         await trio.sleep(1)
-    assert upstream.posted_votes == ["U", "D"]
+    assert upstream.posted_votes == ["D", "D"]
+    reason_kinds = [post["results"][0]["reason"][0] for _, post in upstream.posts]
+    assert reason_kinds == ["presumed", "timeout"]
 
 
 @pytest.mark.parametrize("votes", ["DU", "D-"])
@@ -197,7 +197,7 @@ async def test_rich_format_list_gets_rich_format_report(
     agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("UD")
     assert upstream.is_rich_per_post == [True]
-    assert [status["id"] for status in upstream.posts[0][1]] == [MONITOR_1.id, IPV6_MONITOR.id]
+    assert [r["id"] for r in upstream.posts[0][1]["results"]] == [MONITOR_1.id, IPV6_MONITOR.id]
 
 
 async def test_unreadable_monitor_list_keeps_previous_list(

@@ -180,5 +180,6 @@ async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2, IPV6_MONITOR)
     await agent_run.source.report_votes("UDU", {1: "refused"})
     assert (upstream_a.posted_votes, upstream_b.posted_votes) == (["UD"], ["UD"])
-    assert upstream_b.posts[0][1][1]["Message"] == "refused"
-    assert [status["id"] for status in upstream_b.posts[0][1]] == [IPV6_MONITOR.id, MONITOR_2.id]
+    results = upstream_b.posts[0][1]["results"]
+    assert results[1]["reason"][:2] == ["other", "refused"]
+    assert [result["id"] for result in results] == [IPV6_MONITOR.id, MONITOR_2.id]

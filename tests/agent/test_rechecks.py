@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 import trio
 
 from dnslb.agent.agent import INLINE_PARSE_BYTES_MAX
-from dnslb.agent.upstream import MonitorListResponse
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.receiver.messages import RecheckRequests
 from tests.agent.scripted import MONITOR_1, AgentHarness, ScriptedUpstream
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -17,14 +15,11 @@ from tests.patience import WAIT_TIMEOUT_S
 class UpstreamWithRequest(ScriptedUpstream):
     """Responds to every poll at once, with a request to recheck `MONITOR_1`."""
 
-    async def fetch_monitors(self) -> MonitorListResponse:
-        return replace(await super().fetch_monitors(), supports_rechecks=True)
-
     def new_long_poll_client(self) -> UpstreamWithRequest:
         return self
 
-    async def poll_rechecks(self) -> list[str]:
-        return [MONITOR_1.id]
+    async def poll_rechecks(self) -> RecheckRequests:
+        return RecheckRequests(doubted=[MONITOR_1.id])
 
 
 @pytest.mark.parametrize("mode", ["first", "all"])

@@ -20,7 +20,7 @@ from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
-from dnslb.sources.receiver.codec import MONITORS_MEDIA_TYPE
+from dnslb.sources.receiver.media_types import MONITORS_MEDIA_TYPE
 from tests.agent.loopback import (
     DISCONNECTED_MESSAGE,
     UpstreamFactory,

@@ -33,7 +33,7 @@ from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeReque
 from dnslb.model.state import decision_settings
 from dnslb.sources.etcd import codec as etcd_codec
 from dnslb.sources.prober.checks.spoken_protocols import ServerKey
-from dnslb.sources.receiver import codec as agent_codec
+from dnslb.sources.receiver import codec as agent_codec, messages as agent_messages
 
 DIRECTORY = Path(__file__).with_name("schemas")
 
@@ -78,8 +78,10 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     },
     "agents": {
         "status": agent_codec.LegacyStatus,
-        "rich-status": agent_codec.RichStatus,
-        "monitor": agent_codec.RichMonitor,
+        "check-list": agent_messages.WireCheckList,
+        "check": agent_messages.WireCheck,
+        "report": agent_messages.WireReport,
+        "rechecks": agent_messages.RecheckRequests,
         "etcd-report": etcd_codec._StoredReportJson,
     },
     "cluster-files": {

@@ -60,6 +60,8 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
     "Monitor.password": SourcedValue("", "secret"),
     "Monitor.user": "dnslb",
     "Monitor.greeting_s": 10.0,
+    "Monitor.kind": "website",
+    "Monitor.has_own_expect": True,
     "Monitor.send": "version\r\n",
     "Monitor.expect_text": "VERSION",
     "Monitor.proxy_protocol": "v2",
@@ -95,26 +97,28 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
 }
 """For each field, a valid value other than the one in `example_pair`."""
 
+NOT_IN_STORED_DIGESTS = {
+    "Monitor.service": "stored digests lack it; it is in the id for agents and members",
+    "Monitor.kind": "stored digests lack it; it is in the id for agents and members",
+    "Monitor.has_own_expect": "stored digests lack it; they have expect itself",
+    "Monitor.greeting_s": "stored digests lack it",
+    "Monitor.password": "stored digests have it only with a role",
+    "Monitor.user": "the source of the password identifies it",
+    "HttpOptions.confines_credentials": "stored digests lack it",
+}
+
 EXEMPTIONS: dict[str, dict[str, str]] = {
     "id": {
-        "Monitor.service": "0.3.0 reads redis:// as tcp://, and its members must keep their vote",
-        "Monitor.greeting_s": "it is set by default, and older members must keep their vote",
-        "Monitor.password": "older members ignore it without a role, and must keep their vote",
-        "Monitor.user": "the source of the password identifies it",
-        "HttpOptions.confines_credentials": "older members ignore it, and must keep their vote",
+        **NOT_IN_STORED_DIGESTS,
         "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
         "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
         "Policy": "a policy has no id",
     },
     "fingerprint": {
-        "Monitor.service": "0.3.0 reads redis:// as tcp://, and must compute the same digest",
-        "Monitor.greeting_s": "it is set by default, and older members must compute the digest",
-        "Monitor.password": "older members ignore it without a role, and must compute the digest",
-        "Monitor.user": "the source of the password identifies it",
-        "HttpOptions.confines_credentials": "older members ignore it, and must compute the digest",
-        "Monitor.hold": "released versions leave it out; it is in the monitor's id",
-        "Policy.returns_at_once": "true for configurations of 0.2.0, which does not hash it",
-        "Policy.keeps_ttl": "true for configurations of 0.2.0, which does not hash it",
+        **NOT_IN_STORED_DIGESTS,
+        "Monitor.hold": "stored digests lack it; it is in the monitor's id",
+        "Policy.returns_at_once": "stored digests lack it",
+        "Policy.keeps_ttl": "stored digests lack it",
     },
     "wire form": {
         "Monitor.dead_codes": "commands are never sent to agents",
@@ -124,6 +128,8 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
     },
     "reference": {
         "Monitor.service": "the scheme of the endpoint's URL",
+        "Monitor.kind": "derived: the endpoint is a bare address or a URL",
+        "Monitor.has_own_expect": "derived: a bare address has expect",
         "Monitor.greeting_s": "derived: an SMTP check without a timeout",
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",

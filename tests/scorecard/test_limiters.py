@@ -14,8 +14,8 @@ from tests.scorecard.request_log import RequestLog
 from tests.scorecard.world import Change
 
 WEB1, WEB2 = "192.0.2.1", "192.0.2.2"
-WEBSITE = Monitor("https", WEB1, 443, "/", 10, 10, "s1.example.org", OK_RANGES)
-PORT = Monitor("tcp", WEB1, 443)
+WEBSITE = Monitor("https", WEB1, 443, "/", 10, 10, "s1.example.org", OK_RANGES, kind="website")
+PORT = Monitor("tcp", WEB1, 443, kind="port")
 
 
 def admitted_count(limiter, count, *, since=0, gap_s=0):

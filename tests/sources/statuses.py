@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from hypothesis import strategies as st
 
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
@@ -38,9 +40,12 @@ ENTRY_STRATEGY = st.fixed_dictionaries(
         "Message": JSON_VALUE_STRATEGY,
         "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | JSON_VALUE_STRATEGY,
         "url": URL_STRATEGY | JSON_VALUE_STRATEGY,
-        "interval": st.floats() | JSON_VALUE_STRATEGY,
+        "kind": st.sampled_from(["url", "website"]) | JSON_VALUE_STRATEGY,
+        "vote": st.sampled_from(["up", "down"]) | JSON_VALUE_STRATEGY,
+        "reason": st.just(["other", "a\nb"]) | JSON_VALUE_STRATEGY,
+        "interval_s": st.floats() | JSON_VALUE_STRATEGY,
         "expect": st.lists(st.integers(), max_size=3) | JSON_VALUE_STRATEGY,
-        "host": st.text(max_size=5) | JSON_VALUE_STRATEGY,
+        "host_header": st.text(max_size=5) | JSON_VALUE_STRATEGY,
     },
 )
 BODY_STRATEGY = (
@@ -50,6 +55,9 @@ BODY_STRATEGY = (
         lambda value: json.dumps(value).encode()
     )
     | st.lists(ENTRY_STRATEGY, max_size=3).map(lambda value: json.dumps(value).encode()[:-2])
+    | st.lists(ENTRY_STRATEGY, max_size=3).map(
+        lambda value: json.dumps({"checks": value, "complete": True, "results": value}).encode()
+    )
 )
 
 
@@ -71,5 +79,17 @@ def match_legacy(
     return monitors.match(body, is_rich=False, trust_position=trust_position)
 
 
-def match_rich(monitors: WireMonitors, *statuses: dict[str, object]) -> MatchedVotes:
-    return monitors.match(json.dumps(statuses).encode(), is_rich=True)
+def result(monitor: Monitor, vote: str, reason: Reason | None = None) -> dict[str, object]:
+    return {"id": monitor.wire_id, "vote": vote, "reason": reason}
+
+
+def match_rich(
+    monitors: WireMonitors, *results: dict[str, object], complete: bool = True
+) -> MatchedVotes:
+    body = json.dumps({"complete": complete, "results": results}).encode()
+    return monitors.match(body, is_rich=True)
+
+
+def wire_checks(monitors: WireMonitors) -> list[dict[str, Any]]:
+    """Return the entries of the list that dnslb's agents get."""
+    return json.loads(monitors.rich_body)["checks"]

@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.advice.response_origin import PassingCheck
-from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.balancers.auto_checks import is_website_check
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
@@ -34,7 +34,7 @@ async def fetch_accepted_response(
     response.
     """
     status = result.reason.status
-    if 300 <= status < 500 and is_page_check(monitor):
+    if 300 <= status < 500 and is_website_check(monitor) and not monitor.has_own_expect:
         result = await check_once(replace(monitor, expect=(status, status)), context)
     return result if isinstance(result, HttpSuccess) else None
 

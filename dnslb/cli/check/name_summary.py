@@ -99,7 +99,7 @@ def _source_member(source: EndpointSource, host: str) -> _Member:
     if "/" not in source.place:  # A host name.
         return _Member(source.place, template.priority, _describe_url_check(template, host))
     monitor = template.monitor
-    check = f"{monitor.kind} {_shown_path(monitor)}".strip() + _describe_options(monitor, host)
+    check = f"{monitor.scheme} {_shown_path(monitor)}".strip() + _describe_options(monitor, host)
     if other_templates:
         check = "as in the file (which may also set priorities)"
     elif source.place.startswith(SRV):
@@ -118,7 +118,7 @@ def _describe_url_check(endpoint: Endpoint, host: str) -> str:
     target = monitor.host_port
     if monitor.host == endpoint.address:
         target = f"{_ANY_SERVER}:{monitor.port}" if monitor.port else _ANY_SERVER
-    return f"{monitor.kind}://{target}{_shown_path(monitor)}{_describe_options(monitor, host)}"
+    return f"{monitor.scheme}://{target}{_shown_path(monitor)}{_describe_options(monitor, host)}"
 
 
 def _shown_path(monitor: Monitor) -> str:

@@ -60,8 +60,8 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
                     )
                 elif result.reason.kind == "service-error":
                     warnings[monitor] = result.message
-                elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
+                elif result.healthy and monitor.scheme == "tcp" and monitor.cname is None:
                     nursery.start_soon(warn_if_mysql, monitor)
-                elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:
+                elif result.healthy and monitor.scheme == "postgres" and monitor.cname is None:
                     nursery.start_soon(warn_if_pooler, monitor)
     return [(monitor, warnings[monitor]) for monitor in results if monitor in warnings]

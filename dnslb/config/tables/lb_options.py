@@ -316,7 +316,7 @@ class OptionReader:
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report the keys that apply to none of the load balancer's checks."""
-        check_kinds = {e.monitor.kind for e in lb.configured_endpoints}
+        check_kinds = {e.monitor.scheme for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"
         tls_requirement = check_kinds & CA_CHECK_KINDS, " without an HTTP or tls:// check"

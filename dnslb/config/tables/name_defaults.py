@@ -29,7 +29,7 @@ class NameDefaults:
         """Return the errors that a load balancer with this table inherits."""
         if not self.ca_errors or RequestKeys.ca.key in table:
             return ()
-        needs_ca = any(e.monitor.kind in CA_CHECK_KINDS for e in lb.configured_endpoints)
+        needs_ca = any(e.monitor.scheme in CA_CHECK_KINDS for e in lb.configured_endpoints)
         return self.ca_errors if needs_ca else ()
 
 

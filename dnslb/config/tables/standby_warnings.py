@@ -41,4 +41,4 @@ def _first_by_server(lb: LoadBalancer, endpoints: Iterable[Endpoint]) -> dict[st
 
 def _check_without_address(endpoint: Endpoint) -> tuple[str, int, str, str]:
     monitor = endpoint.monitor
-    return monitor.kind, monitor.port, monitor.path, rtype_of(endpoint.address)
+    return monitor.scheme, monitor.port, monitor.path, rtype_of(endpoint.address)

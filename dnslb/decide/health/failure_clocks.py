@@ -32,7 +32,7 @@ from dnslb.decide.health.recoveries import Recoveries
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.auto_checks import detection_result
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.balancers.monitor_list import without_interval
+from dnslb.model.balancers.monitor_list import without_schedule
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
@@ -67,7 +67,7 @@ class FailureClock:
     origin: StoredFailure | None = None
     """The stored row from which this process took over the failure."""
     failed_checks: set[object] = field(default_factory=set)
-    """The checks that this process has seen fail by a majority, as keys from `without_interval`."""
+    """The checks that this process has seen fail by a majority, as keys from `without_schedule`."""
 
     @property
     def is_continued(self) -> bool:
@@ -309,7 +309,7 @@ def _note_failed_checks(
 ) -> None:
     for endpoint, state in zip(endpoints, states, strict=True):
         if state == DOWN and endpoint.address in clocks:
-            clocks[endpoint.address].failed_checks.add(without_interval(endpoint.monitor))
+            clocks[endpoint.address].failed_checks.add(without_schedule(endpoint.monitor))
 
 
 def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
@@ -369,7 +369,7 @@ def states_for_clocks(
     if not clocks or UNKNOWN not in states:
         return states
     checks = list(zip((*lb.endpoints, *lb.removed), indexes, states, strict=True))
-    up_checks = {without_interval(endpoint.monitor) for endpoint, _, state in checks if state == UP}
+    up_checks = {without_schedule(endpoint.monitor) for endpoint, _, state in checks if state == UP}
     recovered_addrs = {
         address
         for address, clock in clocks.items()

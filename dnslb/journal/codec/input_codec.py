@@ -58,6 +58,7 @@ from dnslb.journal.codec.line_format import (
     UnreadableLine,
     WakeupLine,
 )
+from dnslb.journal.codec.missing_kinds import with_check_kinds
 from dnslb.journal.codec.redaction import redact_monitors, redact_settings
 from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -358,13 +359,15 @@ _decode_cache: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
 def _decode_cached(raw_json: msgspec.Raw, value_type: type[T]) -> T:
-    """Decode a value, reusing an identical one still in memory; every file repeats the
-    configuration.
+    """Decode settings or a monitor list, reusing an identical value that is still in memory.
+
+    Every file repeats the configuration.
     """
     digest = hashlib.blake2b(memoryview(raw_json)).digest()
     value: T | None = _decode_cache.get(digest)
     if value is None:
-        value = _decode_cache[digest] = msgspec.json.decode(raw_json, type=value_type)
+        value = msgspec.json.decode(with_check_kinds(raw_json), type=value_type)
+        _decode_cache[digest] = value
     return value
 
 
@@ -562,6 +565,8 @@ class EventDecoder:
                 own_monitors = self._settings.monitors
                 is_own = monitors == _raw(own_monitors)
                 monitor_list = own_monitors if is_own else _decode_cached(monitors, MonitorList)
+                if monitor_list == own_monitors:  # An earlier release encoded it with fewer fields.
+                    monitor_list = own_monitors
                 self._monitor_lists[list_index] = monitor_list
             case ReportLine():
                 return ReportArrived(self._decode_report(line), line.followed)

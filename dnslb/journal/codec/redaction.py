@@ -59,9 +59,7 @@ def _redact_all(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
 def _monitor(monitor: Monitor) -> Monitor:
     """Blank a monitor's login, header values and CA certificates. Its id does not change."""
     if monitor.password is not None:
-        # Older releases cannot read a monitor that has a password but no role.
-        source = monitor.password.source
-        return replace(monitor, user=source, password=monitor.role and SourcedValue(source, ""))
+        return replace(monitor, user="", password=SourcedValue(monitor.password.source, ""))
     http = monitor.http
     if http is None or not _may_have_secrets(monitor):
         return monitor

@@ -1,6 +1,6 @@
 """The ordered list of all monitors, which the votes in an agent's report refer to.
 
-If a reload changes only the interval of a check, the check keeps its vote (`MonitorList.find_in`),
+If a reload changes only the interval or kind of a check, it keeps its vote (`MonitorList.find_in`),
 and its next run is not postponed. The daemon also still accepts its former ID, which standalone
 agents use until they fetch the list again.
 """
@@ -21,8 +21,11 @@ from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 
 NEIGHBOURS_MAX = 20
-without_interval = attrgetter(*(f.name for f in fields(Monitor) if f.name != "interval_s"))
-"""Returns a monitor's key, which stays the same when only its interval changes."""
+_SCHEDULE_FIELDS = ("interval_s", "kind")
+"""The fields that decide when a check runs, but neither what it requests nor what passes."""
+_schedule_of = attrgetter(*_SCHEDULE_FIELDS)
+without_schedule = attrgetter(*(f.name for f in fields(Monitor) if f.name not in _SCHEDULE_FIELDS))
+"""Returns a monitor's key, which stays the same when only its interval or kind changes."""
 
 
 class _NamesByAddress:
@@ -152,22 +155,22 @@ class MonitorList:
     def ids(self) -> tuple[str, ...]:
         """The id of each monitor in messages between agents and members, unique within this list.
 
-        A service check (such as MySQL) has the same `Monitor.id` as a plain TCP check of the same
-        port. If the list has both, the service's name is appended to the id of the service check.
-        Checks that older releases treat as one also get a digest of the settings that differ.
+        It is the `Monitor.wire_id`, plus a digest of the settings which that omits if two checks
+        need it. Otherwise members may differ in those settings, such as a password's path.
         """
-        variant_counts = Counter((monitor.id, monitor.service) for monitor in self.monitors)
-        service_count_by_id = Counter(id_ for id_, _ in variant_counts)
+        wire_ids = [monitor.wire_id for monitor in self.monitors]
+        counts = Counter(wire_ids)
 
-        def id_of(m: Monitor) -> str:
-            id_ = f"{m.id}-{m.service}" if m.service and service_count_by_id[m.id] > 1 else m.id
-            login = m.password.source if m.password else m.user
-            is_confined = m.http is not None and m.http.confines_credentials
-            if (m.greeting_s or login or is_confined) and variant_counts[m.id, m.service] > 1:
-                return f"{id_}-{digest_of((m.greeting_s, login), 4).hex()}"
-            return id_
+        def unique_id(wire_id: str, monitor: Monitor) -> str:
+            login = monitor.password and monitor.password.source
+            is_confined = monitor.http is not None and monitor.http.confines_credentials
+            settings = (monitor.greeting_s, login, is_confined, monitor.has_own_expect)
+            return f"{wire_id}-{digest_of(settings, 4).hex()}" if any(settings) else wire_id
 
-        return tuple(map(id_of, self.monitors))
+        return tuple(
+            wire_id if counts[wire_id] == 1 else unique_id(wire_id, monitor)
+            for wire_id, monitor in zip(wire_ids, self.monitors, strict=True)
+        )
 
     @cached_property
     def index_by_id(self) -> dict[str, int]:
@@ -178,29 +181,30 @@ class MonitorList:
         return {monitor: i for i, monitor in enumerate(self.monitors)}
 
     @cached_property
-    def _interval_indexes_by_check(self) -> dict[object, dict[float, int]]:
-        """The monitors' indexes, keyed by the check without its interval, and then by interval."""
-        indexes: dict[object, dict[float, int]] = {}
+    def _schedule_indexes_by_check(self) -> dict[object, dict[object, int]]:
+        """The monitors' indexes, keyed by the check without its schedule, and then by that."""
+        indexes: dict[object, dict[object, int]] = {}
         for index, monitor in enumerate(self.monitors):
-            indexes.setdefault(without_interval(monitor), {})[monitor.interval_s] = index
+            indexes.setdefault(without_schedule(monitor), {})[_schedule_of(monitor)] = index
         return indexes
 
     def find_in(self, other: MonitorList, monitor: Monitor) -> int | None:
         """Return the index in ``other`` of one of our monitors, or None if it lacks that check.
 
-        A check whose interval has changed is still the same check, and keeps its votes. Adding one
-        name can change the interval of all page checks. No two monitors get the same index.
+        A check whose interval or kind has changed is still the same check, and keeps its votes.
+        Adding one name can change the interval of all page checks. No two monitors get the same
+        index.
         """
         if (index := other.index_of.get(monitor)) is not None:
             return index
-        check = without_interval(monitor)
-        if (theirs := other._interval_indexes_by_check.get(check)) is None:
+        check = without_schedule(monitor)
+        if (theirs := other._schedule_indexes_by_check.get(check)) is None:
             return None
-        own = self._interval_indexes_by_check[check]
-        unmatched_intervals_s = [interval_s for interval_s in own if interval_s not in theirs]
-        unmatched_indexes = [i for interval_s, i in theirs.items() if interval_s not in own]
-        index_by_interval = dict(zip(unmatched_intervals_s, unmatched_indexes, strict=False))
-        return index_by_interval.get(monitor.interval_s)
+        own = self._schedule_indexes_by_check[check]
+        unmatched_schedules = [schedule for schedule in own if schedule not in theirs]
+        unmatched_indexes = [i for schedule, i in theirs.items() if schedule not in own]
+        index_by_schedule = dict(zip(unmatched_schedules, unmatched_indexes, strict=False))
+        return index_by_schedule.get(_schedule_of(monitor))
 
     def indexes_in(self, other: MonitorList) -> list[int]:
         """Return the index of each monitor in ``other``, or its length for one that it lacks."""

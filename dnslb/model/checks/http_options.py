@@ -73,7 +73,7 @@ class HttpOptions:
     confines_credentials: bool = False
     """Whether redirects are followed only to the check's own port, 80 and 443.
 
-    It is not part of the id or fingerprint, because older releases ignore it.
+    It is not part of the monitor's id or fingerprint, which are stored.
     """
 
     def __post_init__(self) -> None:

@@ -1,7 +1,7 @@
 """The services whose protocol a TCP check can speak, such as ``redis://`` and ``smtp://``.
 
-Releases up to 0.3.0 treat these schemes as shorthand for ``tcp://``. The monitor therefore keeps
-that protocol, and with it its URL, id and fingerprint, and names the service in a separate field.
+Such a monitor has the protocol ``tcp``, and names the service in a separate field. Stored overrides
+and digests refer to it by its ``tcp://`` URL, and the Go healthagent only connects to it.
 """
 
 from __future__ import annotations

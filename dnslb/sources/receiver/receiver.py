@@ -36,18 +36,19 @@ from dnslb.sources.log_throttle import RepeatedWarningFilter
 from dnslb.sources.receiver.agent_certificates import AgentCertificateAlerter
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
-    MONITORS_MEDIA_TYPE,
-    REASONS_HEADER,
-    RECHECK_HEADER,
-    RECHECK_MEDIA_TYPE,
     RECHECK_POLL_TIMEOUT_S,
-    RECHECK_PREFIX,
-    RECHECKS_MAX,
-    REPORT_REQUEST_ENTRY,
     StatusMatcher,
     WireMonitors,
-    encode_recheck_ids,
+    encode_rechecks,
 )
+from dnslb.sources.receiver.media_types import (
+    MONITORS_MEDIA_TYPE,
+    PROTOCOL_VERSION,
+    RECHECK_MEDIA_TYPE,
+    lists_media_type,
+    other_version,
+)
+from dnslb.sources.receiver.messages import RECHECKS_MAX, RecheckRequests
 from dnslb.sources.receiver.refusals import RefusedAgentTracker
 
 POSTS_PER_S = 20.0
@@ -119,42 +120,62 @@ class _PendingPost:
 
 
 class RecheckQueue:
-    """The monitor ids that one agent should recheck, queued until its long poll fetches them."""
+    """The requests for one agent, queued until its long poll fetches them."""
 
     def __init__(self) -> None:
         self.poll_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
-        self._requested_at: dict[str, float] = {}
+        self.needs_report = True
+        """Whether this process needs a report, and the agent's next poll must ask for it.
+
+        After a restart, an agent whose votes do not change would otherwise stay unheard until its
+        next keep-alive, and nothing could fail over meanwhile.
+        """
+        # The time of each request, by monitor id and whether the recheck is forced.
+        self._requested_at: dict[tuple[str, bool], float] = {}
         self._reader_event: trio.Event | None = None
 
-    def add(self, monitor_ids: Iterable[str], now_mono: float) -> None:
+    def add(self, monitor_ids: Iterable[str], now_mono: float, *, is_forced: bool = False) -> None:
         self._drop_expired(now_mono)
         for monitor_id in monitor_ids:
             if len(self._requested_at) < RECHECKS_MAX:
-                self._requested_at[monitor_id] = now_mono
-        if self._reader_event is not None:
-            self._reader_event.set()
+                self._requested_at[monitor_id, is_forced] = now_mono
+        self._wake_reader()
 
-    async def wait(self, close_event: trio.Event, clock: Clock) -> list[str]:
-        """Wait up to `RECHECK_POLL_TIMEOUT_S` for monitor ids to recheck, and take them.
+    def request_report(self) -> None:
+        self.needs_report = True
+        self._wake_reader()
 
-        If several long polls are waiting, only the newest receives the ids, because the connection
-        of an older one may be gone.
+    async def wait(self, close_event: trio.Event, clock: Clock) -> RecheckRequests:
+        """Wait up to `RECHECK_POLL_TIMEOUT_S` for requests, and take them.
+
+        If several long polls are waiting, only the newest receives them, because the connection of
+        an older one may be gone.
         """
         reader_event = self._reader_event = trio.Event()
         self._drop_expired(clock.now().mono)
-        if not self._requested_at:
+        # A poll that was already waiting may have timed out, so only a new one clears the flag.
+        asks_for_report, self.needs_report = self.needs_report, False
+        if not self._requested_at and not asks_for_report:
             with trio.move_on_after(RECHECK_POLL_TIMEOUT_S):
                 await wait_any_event(reader_event, close_event)
         if self._reader_event is not reader_event:
-            return []
-        monitor_ids = list(self._requested_at)
+            return RecheckRequests()
+        requests = RecheckRequests(
+            doubted=[id_ for id_, is_forced in self._requested_at if not is_forced],
+            forced=[id_ for id_, is_forced in self._requested_at if is_forced],
+            send_report=asks_for_report or self.needs_report,
+        )
         self._requested_at = {}
         self._reader_event = None
-        return monitor_ids
+        return requests
+
+    def _wake_reader(self) -> None:
+        if self._reader_event is not None:
+            self._reader_event.set()
 
     def _drop_expired(self, now_mono: float) -> None:
         cutoff_mono = now_mono - RECHECK_AGE_S_MAX
-        self._requested_at = {id_: t for id_, t in self._requested_at.items() if t >= cutoff_mono}
+        self._requested_at = {key: t for key, t in self._requested_at.items() if t >= cutoff_mono}
 
 
 class AgentPostHandler:
@@ -180,8 +201,6 @@ class AgentPostHandler:
         self.fetched_monitors: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
         self.recheck_queue = RecheckQueue()
-        self.must_request_report = True
-        """Whether this process needs a report, and the agent's next poll must ask for it."""
         self._post_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
         self._clock = clock
@@ -337,14 +356,14 @@ class HealthdReceiver:
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
-        recheck_ids = [RECHECK_PREFIX + id_ for id_ in self._ids_known_to_agents(list(monitors))]
+        monitor_ids = self._ids_known_to_agents(list(monitors))
         now = self._clock.now()
         for handler in self._handlers_by_agent.values():
-            handler.recheck_queue.add(recheck_ids, now.mono)
+            handler.recheck_queue.add(monitor_ids, now.mono, is_forced=True)
 
     def _ids_known_to_agents(self, monitors: Collection[Monitor]) -> list[str]:
         """Return the monitors' ids, and their former ones while agents may have an older list."""
-        ids = [monitor.id for monitor in monitors]
+        ids = self._wire_monitors.ids_of(monitors)
         changed_mono = self._encoded_at_mono
         if changed_mono is not None and self._clock.now().mono < changed_mono + LIST_PROPAGATION_S:
             ids += self._wire_monitors.former_ids(monitors)
@@ -352,11 +371,8 @@ class HealthdReceiver:
 
     def request_reports(self) -> None:
         """Ask all agents to post their votes now, instead of at their next keep-alive."""
-        now = self._clock.now()
         for handler in self._handlers_by_agent.values():
-            handler.recheck_queue.add([REPORT_REQUEST_ENTRY], now.mono)
-            # That entry expires, and the agent's poll may have timed out.
-            handler.must_request_report = True
+            handler.recheck_queue.request_report()
 
     async def open(self) -> None:
         """Load the certificates and open the listening sockets, unless that is done already.
@@ -442,8 +458,8 @@ class HealthdReceiver:
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             message = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, message)
-        is_rich = _media_type(request.headers.get("content-type", "")) == MONITORS_MEDIA_TYPE
-        handler.must_request_report = False
+        is_rich = lists_media_type(request.headers.get("content-type", ""), MONITORS_MEDIA_TYPE)
+        handler.recheck_queue.needs_report = False
         await self._handle_post(handler, Post(request.body, is_rich, arrival_time))
         return Response()
 
@@ -483,10 +499,33 @@ class HealthdReceiver:
                 403,
                 f"Agent {_ascii(display_name)} is not listed in `agents` in dnslb's configuration.",
             )
+        self._require_protocol_version(name, request)
         self._refused_agents.record_accepted(name, request.peer.limit_key)
         if certificate is not None:
             self._certificate_alerts.record(name, certificate.validity, self._clock.now().wall)
         return name
+
+    def _require_protocol_version(self, name: str, request: ServerRequest) -> None:
+        """Raise `HttpError` if a dnslb agent speaks another version of the protocol.
+
+        The legacy list is no substitute: it lacks services and timeouts, so the agent would vote on
+        other checks than the configured ones.
+        """
+        header = "accept" if request.method == "GET" else "content-type"
+        if (version := other_version(request.headers.get(header, ""))) is None:
+            return
+        problem = (
+            f"runs agent {name} with version {version} of the agent protocol, but this instance "
+            f"needs version {PROTOCOL_VERSION}"
+        )
+        advice = f"run the same release of dnslb on agent {name} as on this instance"
+        self._alert_refused(name, request.peer, problem, advice)
+        raise self._refusal(
+            "wrong_version",
+            406 if request.method == "GET" else 415,
+            f"This agent speaks version {version} of the agent protocol, but the server needs "
+            f"version {PROTOCOL_VERSION}. Run the same release of dnslb on both.",
+        )
 
     async def _handle_recheck_poll(
         self, request: ServerRequest, handler: AgentPostHandler
@@ -494,13 +533,8 @@ class HealthdReceiver:
         if not handler.recheck_queue.poll_limiter.take(self._clock.now().mono):
             message = "This agent polls the list of endpoints to recheck too often; retry later."
             raise self._refusal("too_fast", 429, message)
-        if handler.must_request_report:
-            # After a restart, an agent whose votes do not change would stay unheard until its next
-            # keep-alive, and nothing could fail over meanwhile.
-            handler.must_request_report = False
-            handler.recheck_queue.add([REPORT_REQUEST_ENTRY], self._clock.now().mono)
-        recheck_ids = await handler.recheck_queue.wait(request.stop_event, self._clock)
-        return Response(body=encode_recheck_ids(recheck_ids), content_type=RECHECK_MEDIA_TYPE)
+        requests = await handler.recheck_queue.wait(request.stop_event, self._clock)
+        return Response(body=encode_rechecks(requests), content_type=RECHECK_MEDIA_TYPE)
 
     async def _serve_monitor_list(
         self, request: ServerRequest, handler: AgentPostHandler
@@ -510,8 +544,7 @@ class HealthdReceiver:
         self._counts["lists"] += 1
         wire = self._wire_monitors
         if _accepts_type(request, MONITORS_MEDIA_TYPE):
-            features = ((RECHECK_HEADER, "yes"), (REASONS_HEADER, "yes"))
-            return Response(body=wire.rich_body, content_type=MONITORS_MEDIA_TYPE, headers=features)
+            return Response(body=wire.rich_body, content_type=MONITORS_MEDIA_TYPE)
         handler.fetched_monitors = wire
         if wire.omitted_urls:
             self._warn(
@@ -574,13 +607,8 @@ class HealthdReceiver:
         log.error("a request failed because of a bug in dnslb", exc_info=error)
 
 
-def _media_type(header: str) -> str:
-    return header.partition(";")[0].strip().lower()
-
-
 def _accepts_type(request: ServerRequest, media_type: str) -> bool:
-    accepted_types = request.headers.get("accept", "").split(",")
-    return any(_media_type(part) == media_type for part in accepted_types)
+    return lists_media_type(request.headers.get("accept", ""), media_type)
 
 
 def _ascii(text: str) -> str:

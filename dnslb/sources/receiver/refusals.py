@@ -17,7 +17,7 @@ from dnslb.ports import Alerts
 
 AGENT_REFUSED = Kind.AGENT_REFUSED
 ALERT_S = 75.0
-"""How long an alert lasts after the last rejection. Agents of all releases retry within 30 s."""
+"""How long an alert lasts after the last rejection. Agents retry within 30 s."""
 POLL_S = 5.0
 REFUSED_AGENTS_MAX = 100
 

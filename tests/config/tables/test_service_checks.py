@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import msgspec
 import pytest
 
@@ -15,6 +13,7 @@ from dnslb.model.checks.service_protocols import SERVICES
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.receiver.codec import WireMonitors, encode_statuses, parse_monitors
 from tests.config.loading import ConfigLoader
+from tests.sources.statuses import wire_checks
 
 LB = '[lb."db.example.org"]\n'
 
@@ -42,14 +41,15 @@ def test_service_check_keeps_the_identity_of_the_tcp_check(
     )
 
 
-def test_older_agents_get_a_service_check_as_a_tcp_check(loader: ConfigLoader) -> None:
+def test_only_the_go_agent_gets_a_service_check_as_a_tcp_check(loader: ConfigLoader) -> None:
     smtp_monitors, tcp_monitors = (
         load_wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
         for scheme in ("smtp", "tcp")
     )
     assert smtp_monitors.legacy_body == tcp_monitors.legacy_body
-    assert json.loads(smtp_monitors.rich_body) == [
-        {**json.loads(tcp_monitors.rich_body)[0], "service": "smtp", "greeting": 10}
+    (tcp_json,) = wire_checks(tcp_monitors)
+    assert wire_checks(smtp_monitors) == [
+        {**tcp_json, "id": f"{tcp_json['id']}-smtp", "service": "smtp", "greeting_s": 10}
     ]
 
 
@@ -68,13 +68,12 @@ def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(
     assert problem.endswith("tcp://192.0.2.1:6379 is listed twice")
 
 
-def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: ConfigLoader) -> None:
+def test_scripted_check_reaches_agents_but_not_the_go_agent(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(
         loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"'
     )
-    (monitor_json,) = json.loads(monitors.rich_body)
-    assert "url" not in monitor_json
-    assert (monitor_json["script"], monitors.legacy_body) == (["version\r\n", ""], b"[]")
+    (monitor_json,) = wire_checks(monitors)
+    assert (monitor_json["send"], monitors.legacy_body) == ("version\r\n", b"[]")
 
 
 def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: ConfigLoader) -> None:
@@ -105,10 +104,9 @@ def test_send_without_a_tcp_check_is_reported(loader: ConfigLoader) -> None:
 REDIS_PRIMARY_TOML = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
 
 
-def test_redis_password_reaches_new_agents_but_not_the_journal(loader: ConfigLoader) -> None:
+def test_redis_password_reaches_agents_but_not_the_journal(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(loader, REDIS_PRIMARY_TOML)
-    (monitor_json,) = json.loads(monitors.rich_body)
-    assert "url" not in monitor_json
+    (monitor_json,) = wire_checks(monitors)
     assert (monitor_json["role"], monitor_json["password"], monitors.legacy_body) == (
         "primary",
         "hunter2",
@@ -135,8 +133,12 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(
         loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"'
     )
-    (monitor_json,) = json.loads(monitors.rich_body)
-    assert (monitor_json["check"], monitor_json["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
+    (monitor_json,) = wire_checks(monitors)
+    assert [monitor_json[key] for key in ("url", "send", "expect_text")] == [
+        "tls://192.0.2.1:9",
+        "a\0",
+        " b",
+    ]
 
 
 def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: ConfigLoader) -> None:
@@ -217,11 +219,11 @@ def test_settings_that_the_previous_release_ignored_keep_its_digest(
     assert loader.load(LB + toml).digest == digest
 
 
-def test_monitor_ids_match_those_of_the_previous_release(loader: ConfigLoader) -> None:
-    assert load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors.ids == ("8037ba3795ed",)
-    other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
-    monitors = load_wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
-    assert monitors.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
+def test_stored_monitor_ids_include_neither_the_service_nor_the_login(loader: ConfigLoader) -> None:
+    other_table = '[lb."b.example.org"]\nendpoints = ["smtp://192.0.2.1"]'
+    monitors = load_wire_monitors(loader, REDIS_LOGIN_TOML + other_table).monitors
+    assert [monitor.id for monitor in monitors.monitors] == ["8037ba3795ed", "7a79e35d6f05"]
+    assert monitors.ids == ("8037ba3795ed-redis", "7a79e35d6f05-smtp")
 
 
 def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(
@@ -235,12 +237,6 @@ def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(
     assert redact_monitors(monitors).ids == monitors.ids
 
 
-def test_older_agents_get_no_password_without_a_role(loader: ConfigLoader) -> None:
-    """They would reject the entry, and so stop voting on an endpoint that they used to check."""
-    (monitor_json,) = json.loads(load_wire_monitors(loader, REDIS_LOGIN_TOML).rich_body)
-    assert (monitor_json["url"], "password" in monitor_json) == ("tcp://192.0.2.1:6379", False)
-
-
 def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: ConfigLoader) -> None:
     config = loader.load(LB + REDIS_LOGIN_TOML.replace('"me"', '"env:U"'), environ={"U": "tenant7"})
     monitors = MonitorList.of(config.loadbalancers)
@@ -248,7 +244,8 @@ def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Config
     assert b"tenant7" not in msgspec.json.encode(redact_monitors(monitors))
 
 
-def test_journal_has_no_password_field_without_a_role(loader: ConfigLoader) -> None:
-    """After a rollback, the previous release would reject the monitor, and so the settings."""
-    (monitor,) = redact_monitors(load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors).monitors
-    assert monitor.password is None
+def test_journal_has_only_the_source_of_a_login(loader: ConfigLoader) -> None:
+    monitors = load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors
+    (monitor,) = redact_monitors(monitors).monitors
+    assert (monitor.user, monitor.password.value) == ("", "")
+    assert monitor.password.source == monitors.monitors[0].password.source

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.decide.health.failure_clocks import FailureClock, FailureClocks
-from dnslb.model.balancers.monitor_list import without_interval
+from dnslb.model.balancers.monitor_list import without_schedule
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.controller_sim import make_balancer
@@ -49,7 +49,7 @@ def apply_vote(clocks_by_name, lb, vote, now):
     name = lb.name
     if vote == DOWN:
         new_clock = FailureClock(now.mono, now.wall, confirmed_mono=now.mono)
-        new_clock.failed_checks.add(without_interval(lb.endpoints[0].monitor))
+        new_clock.failed_checks.add(without_schedule(lb.endpoints[0].monitor))
         clocks_by_name.setdefault(name, new_clock).resume(now)
     elif vote == UP:
         clocks_by_name.pop(name, None)

@@ -70,7 +70,7 @@ class HostingSim(ScheduleSim):
         else:
             endpoints = [e for server in servers for e in expand_check(server, check, options_path)]
         monitors = dict.fromkeys(endpoint.monitor for endpoint in endpoints)
-        self.port = Monitor("tcp", A, (check or HTTPS).port)
+        self.port = Monitor("tcp", A, (check or HTTPS).port, kind="port")
         self.pages = [m for m in monitors if m.host == A and m.path == "/"]
         self.options = [m for m in monitors if m.host == A and m.path == "/app"]
         self.other_pages = [m for m in monitors if m.host == B and m.path == "/"]

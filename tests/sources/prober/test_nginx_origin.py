@@ -147,7 +147,7 @@ async def test_check_notes_what_responds_in_place_of_the_application(
 
 
 async def test_check_looks_at_a_404_that_auto_detection_accepts(nginx_site: NginxSite) -> None:
-    monitor = replace(nginx_site.monitor("web", "/missing"), expect=OK_RANGES)
+    monitor = replace(nginx_site.monitor("web", "/missing"), expect=OK_RANGES, kind="website")
     context = CheckContext(http.TrustStore())
     response = await fetch_accepted_response(monitor, await http.check(monitor), context)
     assert response is not None
@@ -195,7 +195,7 @@ async def test_failure_names_its_cause_and_the_fix(
     async with running_prober(monitor) as (_, reports):
         report = await reports.wait_for(lambda report: advice in str(report.reasons.get(0)))
     assert str(report.reasons[0]) == failure.sentence
-    async with running_prober(replace(monitor, expect=OK_RANGES)) as (_, reports):
+    async with running_prober(replace(monitor, expect=OK_RANGES, kind="website")) as (_, reports):
         report = await reports.wait_for(
             lambda report: any(r.cause for r in report.reasons.values())
         )
@@ -260,7 +260,7 @@ async def test_pass_with_status_429_starts_pacing(
 ):
     pacer = RequestPacer()
     monkeypatch.setattr("dnslb.sources.prober.check_runner.RequestPacer", lambda: pacer)
-    monitor = replace(nginx_site.monitor(port, path, protocol), expect=OK_RANGES)
+    monitor = replace(nginx_site.monitor(port, path, protocol), expect=OK_RANGES, kind="website")
     async with running_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: report.votes[0] == UP)
     assert (monitor.host in pacer.servers) == is_paced
@@ -270,7 +270,10 @@ async def test_pass_with_status_429_starts_pacing(
 @pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
 async def test_429_of_a_rate_limit_does_not_hide_a_failed_application(nginx_site, port, protocol):
     monitor = replace(
-        nginx_site.monitor(port, "/broken", protocol), interval_s=10, expect=OK_RANGES
+        nginx_site.monitor(port, "/broken", protocol),
+        interval_s=10,
+        expect=OK_RANGES,
+        kind="website",
     )
     async with running_prober(monitor) as (_, reports):
         report = await reports.wait_for(lambda report: report.votes[0] in (UP, DOWN))
@@ -279,7 +282,7 @@ async def test_429_of_a_rate_limit_does_not_hide_a_failed_application(nginx_site
 
 @pytest.mark.slow
 async def test_error_page_of_a_rate_limit_is_not_reported_as_the_origin(nginx_site):
-    monitor = replace(nginx_site.monitor("web", "/paced"), expect=OK_RANGES)
+    monitor = replace(nginx_site.monitor("web", "/paced"), expect=OK_RANGES, kind="website")
     async with running_prober(monitor) as (prober, reports):
         report = await reports.wait_for(
             lambda report: report.origins or prober.counts.passed_count >= 15

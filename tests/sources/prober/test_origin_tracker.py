@@ -78,13 +78,11 @@ def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None
     )
 
 
-def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
+def test_agent_sends_its_notes() -> None:
     wire_monitors = WireMonitors(MONITORS)
     fetched_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
     body = encode_statuses(fetched_list, bytes([UP]), {}, origins_by_index={0: "stale"})
     assert wire_monitors.match(body, is_rich=True).origins_by_index == {0: "stale"}
-    matched_votes = wire_monitors.match(body.replace(b"stale", b"other"), is_rich=True)
-    assert (matched_votes.votes, matched_votes.origins_by_index) == (bytes([UP]), {})
 
 
 @pytest.mark.parametrize("cause", get_args(FailureCause))

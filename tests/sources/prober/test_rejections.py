@@ -42,7 +42,16 @@ class LimitedServer:
 
 
 def simulate(server, interval_s=10, expect=OK_RANGES):
-    monitor = Monitor("http", A, 80, interval_s=interval_s, timeout_s=10, expect=expect)
+    monitor = Monitor(
+        "http",
+        A,
+        80,
+        interval_s=interval_s,
+        timeout_s=10,
+        expect=expect,
+        kind="website",
+        has_own_expect=expect != OK_RANGES,
+    )
     sim = ScheduleSim(monitor_list(monitor), server.respond, accepts_connections=True)
     sim.run_until(2 * interval_s)
     return monitor, sim
@@ -145,7 +154,7 @@ def test_healthy_server_stays_up_behind_a_limit_below_its_regular_checks():
 def test_agents_that_share_a_limit_agree_on_a_failure_if_their_checks_coincide(offset_s, failure):
     """Agents behind one NAT address, which were started together."""
     server = LimitedServer(1)
-    monitor = Monitor("http", A, 80, interval_s=10, timeout_s=10, expect=OK_RANGES)
+    monitor = Monitor("http", A, 80, interval_s=10, timeout_s=10, expect=OK_RANGES, kind="website")
     agents = [
         ScheduleSim(monitor_list(monitor), server.respond, accepts_connections=True)
         for _ in range(3)

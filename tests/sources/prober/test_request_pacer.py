@@ -98,6 +98,7 @@ async def test_redirects_and_diagnoses_of_websites_take_turns(tmp_path: Path) ->
         interval_s=10,
         timeout_s=30,
         expect=OK_RANGES,
+        kind="website",
         http=options,
     )
     prober = Prober("a", keep_alive_s=0.1)

@@ -1202,7 +1202,9 @@ def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
     assert reason_texts(sim.schedule.report.reasons) == {0: "wrong"}
 
 
-PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=OK_RANGES)
+PAGE_MONITOR = Monitor(
+    "http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=OK_RANGES, kind="website"
+)
 BAD_GATEWAY_RESULT = CheckResult(False, Reason("status", status=502))
 
 
@@ -1211,7 +1213,7 @@ def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: f
     def respond(_: Monitor, now: float) -> TimedResult:
         return None if 15 < now < recovers_at else (PASS_RESULT, 0.01)
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp_monitor(1)), respond)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp_monitor(1, kind="port")), respond)
     sim.run_until(80.1)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1
@@ -1244,7 +1246,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
 
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
     sim = ScheduleSim(
-        monitor_list(PAGE_MONITOR, tcp_monitor(1)),
+        monitor_list(PAGE_MONITOR, tcp_monitor(1, kind="port")),
         lambda _, now: (REFUSED_RESULT if now < 35 else PASS_RESULT, 0.01),
     )
     sim.run_until(40)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 from hypothesis import given, strategies as st
@@ -14,7 +15,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import (
     FetchedMonitorList,
     WireMonitors,
@@ -77,7 +78,7 @@ def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     assert not explicit_list.monitors.index_by_id.keys() & default_list.monitors.index_by_id.keys()
 
 
-def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> None:
+def test_http_options_survive_round_trip_and_a_ca_is_sent_once() -> None:
     ca = SourcedValue("ca.pem", "-----BEGIN CERTIFICATE-----")
     token = SourcedValue("env:TOKEN", "1234")
     monitor_a, monitor_b = (
@@ -106,14 +107,6 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
         assert received_monitor.http.body == "regex:ok"
     assert fetched_list.monitors.monitors[3] == ranges_monitor
     assert sent_list.rich_body.count(b"BEGIN CERTIFICATE") == 1
-    # Older agents need a URL, and two status codes.
-    entries = json.loads(sent_list.rich_body)
-    assert ["url" in entry and len(entry["expect"]) == 2 for entry in entries] == [
-        True,
-        False,
-        False,
-        False,
-    ]
 
 
 def test_certificate_expiry_survives_round_trip() -> None:
@@ -123,7 +116,7 @@ def test_certificate_expiry_survives_round_trip() -> None:
         fetched_list, bytes([UP] * 3), {}, is_complete=True, expiries_by_index={1: 1.8e9}
     )
     assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
-    assert body.count(b"Expires") == 1
+    assert body.count(b"expires") == 1
     for bad_expiry in (b"-1", b"253402300800", b"9" * 30):
         assert not monitors.match(
             body.replace(b"1800000000", bad_expiry), is_rich=True
@@ -174,34 +167,63 @@ def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     assert (matched_votes.votes, matched_votes.is_complete) == (votes, False)
 
 
-def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
+def test_reason_for_unknown_is_sent_once_the_round_is_complete() -> None:
     monitors = make_wire_monitors(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
     fetched_list = round_trip(monitors, is_rich=True)
     votes, reasons_by_index = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
-    body = encode_statuses(
-        fetched_list, votes, reasons_by_index, is_complete=True, has_reasons=True
-    )
+    body = encode_statuses(fetched_list, votes, reasons_by_index, is_complete=True)
     matched_votes = monitors.match(body, is_rich=True)
     assert (matched_votes.votes, matched_votes.reasons, matched_votes.is_complete) == (
         votes,
         reasons_by_index,
         True,
     )
-    body = encode_statuses(
-        fetched_list, votes, reasons_by_index, is_complete=False, has_reasons=True
-    )
+    body = encode_statuses(fetched_list, votes, reasons_by_index, is_complete=False)
     assert not monitors.match(body, is_rich=True).is_complete
-    assert (
-        "no route"
-        not in encode_statuses(fetched_list, votes, reasons_by_index, is_complete=True).decode()
-    )
+    assert b"no route" not in body
+
+
+def test_presumed_failure_is_a_down_vote_with_that_reason() -> None:
+    monitors = make_wire_monitors(HTTP_MONITOR)
+    body = encode_statuses(round_trip(monitors, is_rich=True), bytes([DOWN]), {0: PRESUMED_DOWN})
+    (sent_result,) = json.loads(body)["results"]
+    assert (sent_result["vote"], sent_result["reason"][0]) == ("down", "presumed")
+    matched_votes = monitors.match(body, is_rich=True)
+    assert (matched_votes.votes, matched_votes.reasons) == (bytes([DOWN]), {0: PRESUMED_DOWN})
+
+
+def test_checks_that_differ_only_in_their_kind_have_their_own_votes() -> None:
+    monitors = make_wire_monitors(TCP_MONITOR, replace(TCP_MONITOR, kind="port"))
+    fetched_list = round_trip(monitors, is_rich=True)
+    assert fetched_list.monitors == monitors.monitors
+    body = encode_statuses(fetched_list, bytes([DOWN, UP]), {})
+    assert monitors.match(body, is_rich=True).votes == bytes([DOWN, UP])
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"kind": "sample"},
+        {"service": "ftp"},
+        {"retries": 3},
+        {"http": {"follow": False}},
+        {"http": {"ca": 0}},
+    ],
+)
+def test_check_that_the_agent_does_not_fully_understand_is_skipped(fields: dict) -> None:
+    check = {"id": "a", "kind": "url", "url": HTTP_MONITOR.url}
+    body = json.dumps({"checks": [check | fields, check]}).encode()
+    fetched_list = parse_monitors(body, is_rich=True)
+    assert (fetched_list.monitor_indexes, len(fetched_list.problems)) == ((None, 0), 1)
 
 
 def test_the_interval_is_for_legacy_lists_alone() -> None:
     legacy_list = parse_monitors(b'["tcp://10.0.0.1:80"]', is_rich=False, interval_s=5.0)
     assert legacy_list.monitors.monitors[0].interval_s == 5.0
     rich_list = parse_monitors(
-        b'[{"id":"a","url":"tcp://10.0.0.1:80"}]', is_rich=True, interval_s=5.0
+        b'{"checks":[{"id":"a","kind":"url","url":"tcp://10.0.0.1:80"}]}',
+        is_rich=True,
+        interval_s=5.0,
     )
     assert rich_list.monitors.monitors[0].interval_s == 1.0
 
@@ -215,13 +237,15 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     )
     body = encode_statuses(fetched_list, bytes([UP]), {})
     assert json.loads(body)[0] == EMPTY_STATUS
-    body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
+    check = {"id": "b", "kind": "url", "url": "tcp://10.0.0.2:443"}
+    body = json.dumps({"checks": [check | {"id": "a", "rise": 0}, check]}).encode()
     fetched_list = parse_monitors(body, is_rich=True)
     assert fetched_list.problems == (
         "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
     )
     assert [
-        entry["id"] for entry in json.loads(encode_statuses(fetched_list, bytes([UP]), {}))
+        entry["id"]
+        for entry in json.loads(encode_statuses(fetched_list, bytes([UP]), {}))["results"]
     ] == ["b"]
 
 
@@ -230,7 +254,7 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     [
         (b"<html>", False, "the list of monitor entries: JSON is malformed"),
         (b'["a", 1]', False, "monitor 2: expected str, got int"),
-        (b'{"error":"x"}', True, "the list of monitor entries: expected array, got object"),
+        (b'{"error":"x"}', True, "the list of monitor entries: object missing required field"),
     ],
 )
 def test_malformed_monitor_list_is_rejected_entirely(
@@ -254,12 +278,13 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 
 
 @pytest.mark.slow
-def test_mass_failure_report_fits_size_limit() -> None:
+@pytest.mark.parametrize("is_rich", [True, False])
+def test_mass_failure_report_fits_size_limit(is_rich: bool) -> None:
     monitors = make_wire_monitors(
         *(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000))
     )
-    fetched_list = round_trip(monitors, is_rich=False)
+    fetched_list = round_trip(monitors, is_rich=is_rich)
     reasons_by_index = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
     body = encode_statuses(fetched_list, bytes([DOWN]) * 9000, reasons_by_index)
     assert len(body) <= GO_HEALTHD_BODY_BYTES_MAX
-    assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000
+    assert monitors.match(body, is_rich=is_rich).votes == bytes([DOWN]) * 9000

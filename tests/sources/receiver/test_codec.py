@@ -25,7 +25,9 @@ from tests.sources.statuses import (
     make_wire_monitors,
     match_legacy,
     match_rich,
+    result,
     status,
+    wire_checks,
 )
 
 # ------------------------------------------------------------------------------------- lists
@@ -75,22 +77,24 @@ def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
         rise=3,
         fall=4,
     )
-    assert json.loads(make_wire_monitors(monitor, slots=(0, 0)).rich_body) == [
+    assert wire_checks(make_wire_monitors(monitor, slots=(0, 0))) == [
         {
             "id": monitor.id,
             "url": "https://[2001:db8::1]:8443/ready",
-            "interval": 2.5,
-            "timeout": 0.5,
+            "kind": "url",
+            "interval_s": 2.5,
+            "timeout_s": 0.5,
             "rise": 3,
             "fall": 4,
-            "host": "www.example.org",
+            "host_header": "www.example.org",
             "expect": [200, 204],
         }
     ]
 
 
 def test_an_empty_configuration_is_an_empty_list() -> None:
-    assert make_wire_monitors().legacy_body == make_wire_monitors().rich_body == b"[]"
+    assert make_wire_monitors().legacy_body == b"[]"
+    assert wire_checks(make_wire_monitors()) == []
 
 
 # -------------------------------------------------------------------------- legacy statuses
@@ -274,9 +278,9 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
 def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
     monitors = make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     statuses = [
-        status(IPV6_MONITOR, False, "refused", id=IPV6_MONITOR.id),
-        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
-        status(TCP_MONITOR, False, id=TCP_MONITOR.id),
+        result(IPV6_MONITOR, "down", Reason("other", "refused")),
+        result(HTTP_MONITOR, "up"),
+        result(TCP_MONITOR, "down"),
     ]
     expected_votes = MatchedVotes(
         bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id"
@@ -288,8 +292,8 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     matched_votes = match_rich(
         make_wire_monitors(HTTP_MONITOR),
-        status(OTHER_TCP_MONITOR, False, id=OTHER_TCP_MONITOR.id),
-        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
+        result(OTHER_TCP_MONITOR, "down"),
+        result(HTTP_MONITOR, "up"),
     )
     assert matched_votes == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
 
@@ -297,24 +301,20 @@ def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
     changed_monitor = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
     assert match_rich(
-        make_wire_monitors(changed_monitor), status(HTTP_MONITOR, False, id=HTTP_MONITOR.id)
+        make_wire_monitors(changed_monitor), result(HTTP_MONITOR, "down")
     ).votes == bytes([UNKNOWN])
 
 
-def test_rich_blank_statuses_make_the_report_incomplete() -> None:
+def test_rich_report_says_whether_it_is_complete() -> None:
     monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR)
-    matched_votes = match_rich(
-        monitors,
-        {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
-        status(OTHER_TCP_MONITOR, True, id=OTHER_TCP_MONITOR.id),
-    )
+    matched_votes = match_rich(monitors, result(OTHER_TCP_MONITOR, "up"), complete=False)
     assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     up_status, down_status = (
-        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
-        status(HTTP_MONITOR, False, id=HTTP_MONITOR.id),
+        result(HTTP_MONITOR, "up"),
+        result(HTTP_MONITOR, "down"),
     )
     assert match_rich(make_wire_monitors(HTTP_MONITOR), up_status, up_status).votes == bytes([UP])
     assert match_rich(make_wire_monitors(HTTP_MONITOR), up_status, down_status).votes == bytes(
@@ -339,6 +339,22 @@ def test_messages_are_bounded_and_printable(message: str, expected_text: str | N
         make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, False, message)
     )
     assert reason_texts(matched_votes.reasons).get(0) == expected_text
+
+
+def test_typed_reasons_are_bounded_and_printable_and_keep_their_kind() -> None:
+    monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
+    reason = Reason("external-redirect", " \x1b" + "x" * 300, 302, "https://a\nb")
+    results = (result(monitor, "down", reason) for monitor in monitors)
+    reasons = match_rich(make_wire_monitors(*monitors), *results).reasons
+    assert reasons[0] == Reason("external-redirect", f"  {'x' * 186}…", 302, "https://a b")
+    assert reasons[999] == Reason("external-redirect", status=302)
+
+
+@pytest.mark.parametrize("reason", [["unheard-of"], ["status", "", 2**70], "timed out"])
+def test_report_with_an_invalid_reason_is_refused(reason: object) -> None:
+    invalid_result = {**result(HTTP_MONITOR, "down"), "reason": reason}
+    with pytest.raises(SourceError, match=r"results\[0\]\.reason"):
+        match_rich(make_wire_monitors(HTTP_MONITOR), invalid_result)
 
 
 def test_healthy_status_keeps_no_message() -> None:
@@ -397,7 +413,7 @@ def test_invalid_utf8_is_refused() -> None:
 
 
 def test_rich_statuses_without_ids_are_refused() -> None:
-    with pytest.raises(SourceError, match="status 1: object missing required field id"):
+    with pytest.raises(SourceError, match=r"results\[0\]: object missing required field id"):
         match_rich(make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, True))
 
 

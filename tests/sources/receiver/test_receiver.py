@@ -17,15 +17,9 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import ListenError
 from dnslb.net.tls import TlsError
-from dnslb.sources.receiver.codec import (
-    BODY_BYTES_MAX,
-    MONITORS_MEDIA_TYPE,
-    RECHECK_HEADER,
-    RECHECK_MEDIA_TYPE,
-    RECHECK_PREFIX,
-    RECHECKS_MAX,
-    REPORT_REQUEST_ENTRY,
-)
+from dnslb.sources.receiver.codec import BODY_BYTES_MAX
+from dnslb.sources.receiver.media_types import MONITORS_MEDIA_TYPE, RECHECK_MEDIA_TYPE
+from dnslb.sources.receiver.messages import RECHECKS_MAX, RecheckRequests
 from dnslb.sources.receiver.receiver import (
     HTTP_LIMITS,
     LIST_PROPAGATION_S,
@@ -36,7 +30,6 @@ from dnslb.sources.receiver.receiver import (
 )
 from tests.reasons import reason_texts
 from tests.sources.receiver.harness import (
-    EMPTY_STATUS,
     HTTP_MONITOR,
     IPV6_MONITOR,
     TCP_MONITOR,
@@ -45,6 +38,7 @@ from tests.sources.receiver.harness import (
     running_receiver,
     status,
 )
+from tests.sources.statuses import result
 
 
 @pytest.fixture
@@ -71,12 +65,12 @@ async def test_rich_monitor_list_is_served_if_accepted(receiver_harness: Receive
         accept_header = f"application/json;q=0.5, {MONITORS_MEDIA_TYPE}"
         response = await client.get("", headers={"Accept": accept_header})
     assert response.headers["content-type"] == MONITORS_MEDIA_TYPE
-    assert [entry["url"] for entry in response.json()] == [
+    assert [entry["url"] for entry in response.json()["checks"]] == [
         HTTP_MONITOR.url,
         TCP_MONITOR.url,
         IPV6_MONITOR.url,
     ]
-    assert [entry["id"] for entry in response.json()] == [
+    assert [entry["id"] for entry in response.json()["checks"]] == [
         HTTP_MONITOR.id,
         TCP_MONITOR.id,
         IPV6_MONITOR.id,
@@ -87,27 +81,29 @@ async def test_agent_receives_failures_seen_by_other_agents(
     receiver_harness: ReceiverHarness,
 ) -> None:
     async with receiver_harness.client() as client:
-        list_response = await client.get("", headers={"Accept": MONITORS_MEDIA_TYPE})
-        assert RECHECK_HEADER in list_response.headers
         await client.post("", json=[])
         receiver_harness.receiver.recheck_if_up([IPV6_MONITOR], "fra-1")
         receiver_harness.receiver.recheck_if_up([HTTP_MONITOR, TCP_MONITOR], "ams-1.example.org")
+        receiver_harness.receiver.recheck([IPV6_MONITOR])
         response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
     assert response.headers["content-type"] == RECHECK_MEDIA_TYPE
-    assert response.json() == [HTTP_MONITOR.id, TCP_MONITOR.id]
+    assert response.json() == {
+        "doubted": [HTTP_MONITOR.id, TCP_MONITOR.id],
+        "forced": [IPV6_MONITOR.id],
+    }
 
 
 async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
     receiver_harness: ReceiverHarness,
 ) -> None:
     async with receiver_harness.client() as client:
-        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
-            REPORT_REQUEST_ENTRY
-        ]
+        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == {
+            "send_report": True
+        }
         receiver_harness.receiver.recheck_if_up([HTTP_MONITOR], "ams-1.example.org")
-        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
-            HTTP_MONITOR.id
-        ]
+        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == {
+            "doubted": [HTTP_MONITOR.id]
+        }
 
 
 async def test_request_for_reports_waits_for_an_agent_that_polls_late(
@@ -116,15 +112,47 @@ async def test_request_for_reports_waits_for_an_agent_that_polls_late(
     async with receiver_harness.client() as client:
         await client.post("", json=[])
         receiver_harness.receiver.request_reports()
-        for handler in receiver_harness.receiver._handlers_by_agent.values():
-            handler.recheck_queue._drop_expired(now_mono=float("inf"))
         response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
-    assert response.json() == [REPORT_REQUEST_ENTRY]
+    assert response.json() == {"send_report": True}
+
+
+async def test_request_for_a_report_is_repeated_after_a_poll_that_may_have_timed_out() -> None:
+    queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
+    queue.needs_report = False
+    responses = []
+
+    async def poll_twice() -> None:
+        responses.extend([await queue.wait(unset_event, clock) for _ in range(2)])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(poll_twice)
+        await trio.testing.wait_all_tasks_blocked()
+        queue.request_report()
+    assert responses == [RecheckRequests(send_report=True)] * 2
+    assert not queue.needs_report
+
+
+@pytest.mark.parametrize(("parameter", "version"), [("", 1), ("; version=3", 3)])
+async def test_agent_with_another_protocol_version_gets_no_list_and_has_no_vote(
+    receiver_harness: ReceiverHarness, parameter: str, version: int
+) -> None:
+    list_type = f"application/vnd.dnslb.monitors+json{parameter}"
+    poll_type = f"application/vnd.dnslb.doubts+json{parameter}"
+    async with receiver_harness.client() as client:
+        responses = [
+            await client.get("", headers={"Accept": f"{list_type}, application/json;q=0.5"}),
+            await client.post("", json=[], headers={"Content-Type": list_type}),
+            await client.get("", headers={"Accept": poll_type}),
+        ]
+    assert [response.status_code for response in responses] == [406, 415, 406]
+    assert all(f"speaks version {version} of" in response.text for response in responses)
+    assert receiver_harness.reports == []
 
 
 async def test_newer_recheck_poll_supersedes_older(receiver_harness: ReceiverHarness) -> None:
     queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
-    responses_by_poll: dict[int, list[str]] = {}
+    queue.needs_report = False
+    responses_by_poll: dict[int, RecheckRequests] = {}
 
     async def poll(poll_id: int) -> None:
         responses_by_poll[poll_id] = await queue.wait(unset_event, clock)
@@ -135,11 +163,11 @@ async def test_newer_recheck_poll_supersedes_older(receiver_harness: ReceiverHar
             await trio.testing.wait_all_tasks_blocked()
         queue.add(["a"], clock.now().mono)
         await trio.testing.wait_all_tasks_blocked()
-        assert responses_by_poll == {2: ["a"]}
+        assert responses_by_poll == {2: RecheckRequests(doubted=["a"])}
         nursery.cancel_scope.cancel()
     queue.add(["old"], clock.now().mono - 60)
     queue.add(map(str, range(1000)), clock.now().mono)
-    assert await queue.wait(unset_event, clock) == [str(i) for i in range(RECHECKS_MAX)]
+    assert (await queue.wait(unset_event, clock)).doubted == [str(i) for i in range(RECHECKS_MAX)]
 
 
 async def test_monitors_omitted_for_legacy_agent_are_logged_once(
@@ -197,10 +225,7 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(
 
 async def test_rich_post_is_matched_by_monitor_id(receiver_harness: ReceiverHarness) -> None:
     async with receiver_harness.client() as client:
-        body = [
-            status(IPV6_MONITOR, True, id=IPV6_MONITOR.id),
-            {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
-        ]
+        body = {"complete": False, "results": [result(IPV6_MONITOR, "up")]}
         headers = {"Content-Type": f"{MONITORS_MEDIA_TYPE}; charset=utf-8"}
         response = await client.post("", content=json.dumps(body), headers=headers)
     assert response.status_code == 200
@@ -253,7 +278,7 @@ async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
 async def test_agent_with_an_earlier_interval_still_votes_and_gets_rechecks(
     receiver_harness: ReceiverHarness,
 ) -> None:
-    body = [{**status(HTTP_MONITOR, False), "id": HTTP_MONITOR.id}]
+    body = {"complete": True, "results": [result(HTTP_MONITOR, "down")]}
     async with receiver_harness.client() as client:
         for interval_s in (20.0, 40.0):
             monitor = replace(HTTP_MONITOR, interval_s=interval_s)
@@ -265,7 +290,7 @@ async def test_agent_with_an_earlier_interval_still_votes_and_gets_rechecks(
             assert receiver_harness.reports[-1].votes == bytes([UNKNOWN, DOWN])
         receiver_harness.receiver.recheck([monitor])
         response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
-    assert {RECHECK_PREFIX + monitor.id, RECHECK_PREFIX + HTTP_MONITOR.id} <= set(response.json())
+    assert {monitor.id, HTTP_MONITOR.id} <= set(response.json()["forced"])
 
 
 async def test_reload_with_same_list_keeps_position_trust(

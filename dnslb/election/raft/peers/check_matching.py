@@ -1,8 +1,7 @@
 """Finds this member's health checks in the list of a peer, whose configuration may differ.
 
-Members exchange only the IDs of their checks. The interval is part of an ID, so members of
-different releases must compute the same automatic interval. A check with another configured
-``interval`` counts as an edited check, on which the peer has no vote.
+Members exchange only the IDs of their checks. The interval is part of an ID, so a check with
+another configured ``interval`` counts as an edited check, on which the peer has no vote.
 
 Once a member has run its own checks, its report is a full round for the startup gate (`checks.md`
 3.2), even if it lacks some of ours. That is not enough for a new voter's first round (`votes.md`
@@ -24,12 +23,7 @@ def find_peer_positions(monitors: MonitorList, peer_ids: Sequence[str]) -> tuple
     on how many names each member has. Adding one name would otherwise cost all names their votes.
     """
     position_by_id = {id_: position for position, id_ in enumerate(peer_ids)}
-    # If the peer does not know a check's full id, try its id without the service. Older releases
-    # use one monitor for both a service check and a plain TCP check of the same port.
-    positions = [
-        position_by_id.get(id_, position_by_id.get(monitor.id))
-        for id_, monitor in zip(monitors.ids, monitors.monitors, strict=True)
-    ]
+    positions = [position_by_id.get(id_) for id_ in monitors.ids]
     # Other ids are costly to compute, so they are tried only while the peer has checks left over.
     unmatched_ids = set(peer_ids).difference(monitors.ids)
     for index, monitor in enumerate(monitors.monitors):

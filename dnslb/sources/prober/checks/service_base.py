@@ -1,9 +1,8 @@
 """What all service checks (``redis://``, ``smtp://``...) share.
 
-Releases up to 0.3.0 only connected to these endpoints, so a working configuration may point them at
-a port that speaks TLS or expects the PROXY protocol. A server that has never replied in the
-service's protocol is therefore healthy if it accepts the connection, and the result has a reason of
-the kind ``connect-only``.
+Such an endpoint may name a port that speaks TLS or expects the PROXY protocol. A server that has
+never replied in the service's protocol is therefore healthy if it accepts the connection, and the
+result has a reason of the kind ``connect-only``.
 
 Any reply in that protocol counts at once. Each check lists the errors that mean "cannot serve",
 which fail it, and those that only refuse the login. Other errors pass with a notice.

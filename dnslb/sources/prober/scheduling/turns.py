@@ -73,7 +73,7 @@ class Turns:
             if probe.is_website_check:
                 website_probes.append(probe)
             else:
-                probe.website = None  # With `expect`, a new interval can make it another kind.
+                probe.website = None  # A reload can change the kind of a check.
         old_addresses, self._addresses = self._addresses, {}
         old_websites, self._websites_by_key = self._websites_by_key, {}
         for host, host_probes in group_by(website_probes, lambda p: p.monitor.host).items():

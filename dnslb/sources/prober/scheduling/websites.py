@@ -36,7 +36,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Protocol
 
-from dnslb.model.balancers.auto_checks import is_options_check, is_page_check
+from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN
@@ -99,7 +99,7 @@ class Website:
             return False
         if not result.healthy:
             return True
-        if self._is_usual(status) or not is_page_check(vote.monitor):
+        if self._is_usual(status) or vote.monitor.has_own_expect:
             return False
         # Detection has chosen a check that accepts 403, so the website may always have returned it.
         return status == HTTPStatus.TOO_MANY_REQUESTS or bool(self._usual_status)

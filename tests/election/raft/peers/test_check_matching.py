@@ -12,7 +12,9 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.auto_check_servers import auto_checked_balancer
 
-PAGE = Monitor("http", "192.0.2.1", 80, "/", interval_s=10.0, host_header="www.example.org")
+PAGE = Monitor(
+    "http", "192.0.2.1", 80, "/", interval_s=10.0, host_header="www.example.org", kind="website"
+)
 
 
 def monitors_of(name_count: int) -> MonitorList:
@@ -35,12 +37,25 @@ def test_shared_names_match_whatever_the_number_of_names(own_count: int, peer_co
         (replace(PAGE, interval_s=3600.0), 0),
         (replace(PAGE, interval_s=15.0), None),
         (replace(PAGE, interval_s=20.0, path="/ready"), None),
+        (replace(PAGE, kind="url"), None),
     ],
 )
 def test_only_the_page_interval_may_differ(peer_check: Monitor, position: int | None):
-    assert find_peer_positions(MonitorList((PAGE,)), [peer_check.id]) == (position,)
+    assert find_peer_positions(MonitorList((PAGE,)), [peer_check.wire_id]) == (position,)
+
+
+def test_url_check_does_not_match_at_another_interval():
+    url_check = replace(PAGE, kind="url")
+    peer_ids = [replace(url_check, interval_s=20.0).wire_id]
+    assert find_peer_positions(MonitorList((url_check,)), peer_ids) == (None,)
+
+
+def test_service_check_does_not_get_the_vote_of_a_plain_tcp_check():
+    tcp_check = Monitor("tcp", "192.0.2.1", 25)
+    own = MonitorList((replace(tcp_check, service="smtp"),))
+    assert find_peer_positions(own, MonitorList((tcp_check,)).ids) == (None,)
 
 
 def test_exact_match_is_not_shared_with_another_interval():
     own = MonitorList((replace(PAGE, interval_s=20.0), PAGE))
-    assert find_peer_positions(own, [PAGE.id, "other"]) == (None, 0)
+    assert find_peer_positions(own, [PAGE.wire_id, "other"]) == (None, 0)

@@ -265,10 +265,8 @@ async def test_resolver_outage_is_inconclusive_although_another_target_is_still_
     assert False not in await votes_on_first_target(target_resolver, 30)
 
 
-def test_older_agents_get_no_url_for_the_check_of_a_target():
+def test_check_of_a_target_reaches_agents_but_not_the_go_agent():
     monitor = make_cname_monitor("a.example.", host=IPV4)
     wire_monitors = WireMonitors(MonitorList((monitor,), (0,)))
-    (monitor_json,) = json.loads(wire_monitors.rich_body)
-    assert monitor_json.keys().isdisjoint(("url", "check"))
     assert json.loads(wire_monitors.legacy_body) == []
     assert parse_monitors(wire_monitors.rich_body, is_rich=True).monitors.monitors == (monitor,)

@@ -120,7 +120,9 @@ def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     url = "exec://192.0.2.1/bin/true"
     with pytest.raises(InvalidValue, match="exec checks are allowed only in the local"):
         Monitor.from_url(url)
-    received_monitors = parse_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), is_rich=True)
+    received_monitors = parse_monitors(
+        b'{"checks":[{"id":"a","kind":"url","url":"%s"}]}' % url.encode(), is_rich=True
+    )
     assert not received_monitors.monitors.monitors
     assert "exec checks are allowed only in the local" in received_monitors.problems[0]
     assert not parse_monitors(b'["%s"]' % url.encode(), is_rich=False).monitors.monitors

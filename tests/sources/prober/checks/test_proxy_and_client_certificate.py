@@ -89,7 +89,7 @@ async def check(monitor, trust_store=None):
 
 def as_received_by_agent(monitor):
     body = WireMonitors(MonitorList((monitor,), (0,))).rich_body
-    return json.loads(body)[0], parse_monitors(body, is_rich=True).monitors.monitors[0]
+    return json.loads(body)["checks"][0], parse_monitors(body, is_rich=True).monitors.monitors[0]
 
 
 @pytest.mark.slow
@@ -301,14 +301,13 @@ async def test_missing_certificate_file_gives_no_vote(nginx_site, tmp_path):
     assert missing_path in result.message
 
 
-def test_older_agents_find_no_url_for_these_checks(nginx_site):
+def test_these_checks_reach_agents_but_not_the_go_agent(nginx_site):
     for monitor in (
         nginx_site.monitor("tcp", "http", proxy_protocol="v2"),
         nginx_site.monitor("https", "https", proxy_protocol="v1"),
         nginx_site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
     ):
-        monitor_json, agent_monitor = as_received_by_agent(monitor)
-        assert not monitor_json.keys() & {"url", "check"}
+        _, agent_monitor = as_received_by_agent(monitor)
         assert not monitor.is_go_compatible
         assert agent_monitor == monitor
 

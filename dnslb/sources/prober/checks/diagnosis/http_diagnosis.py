@@ -16,7 +16,7 @@ import trio
 
 from dnslb.advice.check_failures import cause_advice
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import is_page_check
+from dnslb.model.balancers.auto_checks import is_website_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
@@ -50,7 +50,7 @@ def is_worth_diagnosing(monitor: Monitor, reason: Reason, *, has_passed: bool) -
     Most failures of auto-detected checks are skipped, because auto-detection has its own
     explanations.
     """
-    if not is_page_check(monitor) or http.is_body_mismatch(monitor, reason):
+    if not is_website_check(monitor) or http.is_body_mismatch(monitor, reason):
         return True
     return reason in (CLOSED.reason, NOT_HTTP_RESULT.reason) and not has_passed
 
@@ -67,10 +67,10 @@ async def diagnose(
     """Return a reason that replaces ``err`` if the cause is found, or else text to append to it."""
     if not has_passed and (cause := await find_mismatch(monitor, trust, err, pace)):
         return cause._replace(detail=_advice(monitor, cause))
-    if http.is_body_mismatch(monitor, err) and is_page_check(monitor):
+    if http.is_body_mismatch(monitor, err) and is_website_check(monitor):
         body_text = await _body_excerpt(monitor, trust, names, pace)
         return f'; received "{body_text}"' if body_text else ""
-    if is_page_check(monitor):
+    if is_website_check(monitor):
         return ""
     return _advice(monitor, err) or await explain(
         monitor, names, trust, err, has_passed=has_passed, pace=pace
@@ -78,7 +78,7 @@ async def diagnose(
 
 
 def _advice(monitor: Monitor, reason: Reason) -> str:
-    if reason.cause is None or is_page_check(monitor):
+    if reason.cause is None or is_website_check(monitor):
         return ""
     return f"; {cause_advice(reason.cause)}"
 

@@ -10,10 +10,9 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import CheckKind, Monitor
 from dnslb.model.votes.health import DOWN, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
@@ -227,12 +226,10 @@ def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed_markup: bytes) ->
     assert excerpt_of(b"down " + unclosed_markup * 1_000_000).startswith("down")
 
 
-@pytest.mark.parametrize(
-    "expected_statuses", [(200, 299), OK_RANGES], ids=["explicit", "auto-detected"]
-)
+@pytest.mark.parametrize("kind", ["url", "website"])
 @pytest.mark.parametrize("expected_text", ["ready", "regex:ready"])
 async def test_body_mismatch_shows_the_response_after_a_redirect(
-    expected_statuses: tuple[int, ...], expected_text: str
+    kind: CheckKind, expected_text: str
 ) -> None:
     redirect = b"HTTP/1.1 302 Found\r\nLocation: /new\r\n\r\n"
     handler = make_handler(
@@ -240,9 +237,7 @@ async def test_body_mismatch_shows_the_response_after_a_redirect(
     )
     async with endpoints.run_endpoint(handler) as port:
         options = HttpOptions(body=expected_text)
-        monitor = Monitor(
-            "http", "127.0.0.1", port, "/", timeout_s=30, expect=expected_statuses, http=options
-        )
+        monitor = Monitor("http", "127.0.0.1", port, "/", timeout_s=30, kind=kind, http=options)
         reason = (await http_check_paths.check_without_task(monitor)).reason
         assert http_diagnosis.is_worth_diagnosing(monitor, reason, has_passed=True)
         diagnosis = await http_diagnosis.diagnose(
