@@ -12,17 +12,19 @@ import pytest
 from dnslb import __version__
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
-from tests.deploy.hosts import read_command_blocks
+from tests.deploy.hosts import SOURCE_DIR, read_command_blocks
 from tests.patience import poll_attempts
 from tests.repository import ROOT
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
+from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 
 __all__ = ["start_named"]
 
 GUIDE = ROOT / "docs/operations/upgrading.md"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
+OLD_DIRECTORY = "dnslb-0.11.0"
 CHANGING_FILE_SCRIPT = """
 truncate --size=100M /var/lib/dnslb/changing
 timeout 3 sh -c 'while echo >>/var/lib/dnslb/changing; do :; done' &
@@ -55,8 +57,11 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
         script for script in scripts if not re.search("snapshot|kubectl", script)
     )
     (install_script,) = section_commands(INSTALL_GUIDE, "1. Install")
-    # The release that the page starts from.
-    host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.11.0"))
+    # The release that the page starts from. The stand-in for pip links to this release's source.
+    host.run(install_script.replace(f"dnslb-{__version__}", OLD_DIRECTORY))
+    extract_source(PREVIOUS_RELEASE, host.root_dir / "opt/previous", "dnslb", "dnslbctl")
+    path_file = f"/opt/{OLD_DIRECTORY}/lib/python3*/site-packages/tests.pth"
+    host.run(f"sed -i 's|^{SOURCE_DIR}$|/opt/previous|' {path_file}")
     copy_script, start_script = section_commands(INSTALL_GUIDE, "A single instance")
     host.run(copy_script)
     endpoint_list = ", ".join(f'"none://{address}:80"' for address in (IP_A, IP_B, IP_C))
@@ -88,6 +93,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     run_ctl(f"drain {IP_C} --reason kernel")
     wait_published(IP_A, IP_B)
     host.run(rollback_script)
-    assert host.run("readlink /opt/dnslb") == "dnslb-0.11.0\n"
+    assert host.run("readlink /opt/dnslb") == f"{OLD_DIRECTORY}\n"
+    wait_published(IP_A, IP_B, IP_C)
     run_ctl(f"drain {IP_B} --reason kernel")
-    wait_published(IP_A)
+    wait_published(IP_A, IP_C)

@@ -27,6 +27,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(550)]
 
 WWW = "www.example.org"
 NO_LEADER = "no leader"
+OLD_SETTINGS = "up-after = 0.2"
+NEW_SETTINGS = f"{OLD_SETTINGS}\ntimeout = 7"
+"""Gives the checks other ids than those in the stored active configuration, as a release may."""
 
 
 @dataclass
@@ -43,6 +46,7 @@ class Installation:
 
     def start(self, name: str, release: Release | None) -> None:
         self.cluster[name].release = release
+        self.cluster.lb = OLD_SETTINGS if release else NEW_SETTINGS
         self.cluster.start(name)
         self.cluster.wait_ready(name)
 
@@ -88,7 +92,7 @@ def installation(
     release = extract_release("0.12.0", tmp_path_factory.getbasetemp())
     bind = BindSetup(tmp_path, start_named)
     with closing(Pager()) as pager, closing(DnsHistory(bind.named, WWW)) as dns:
-        cluster = make_cluster(provider_toml=bind.toml + pager.toml, endpoints=6)
+        cluster = make_cluster(provider_toml=bind.toml + pager.toml, endpoints=6, lb=OLD_SETTINGS)
         for member_host in cluster.hosts_by_name.values():
             member_host.release = release
         cluster.bootstrap()
@@ -156,8 +160,44 @@ def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
     cluster.wait(lambda: ("m3", NO_LEADER) in installation.pager.pages())
 
     # Without m2, nothing is committed or withdrawn unless m3 works again.
-    installation.restart("m3", installation.old_release)
+    assert cluster.stop("m3") == 0
+    (cluster.directory / "m3" / "notified.json").unlink()
+    installation.start("m3", installation.old_release)
     installation.wait_for_leader("m3")
     installation.check_failover(3, 4, 5)
     assert installation.drain_reasons("m3") == {"before", "midway"}
-    assert "Traceback" not in cluster["m3"].log
+    assert "cannot load" not in cluster["m3"].log
+
+
+def test_rollback_restores_the_state_from_before_the_upgrade(installation: Installation) -> None:
+    cluster, old_release = installation.cluster, installation.old_release
+    installation.restart("m3", None)
+    stopped_at = time.monotonic()
+    installation.restart("m2", None)
+    assert cluster.stop("m1") == 0
+    if time.monotonic() - stopped_at < CRITICAL_DELAY_S:
+        assert installation.pager.pages() == set()
+    installation.start("m1", None)
+    installation.ctl("m1", "drain", "192.0.2.2", "--reason", "after")
+    installation.dns.expect_change(3, 4, 5, 6)
+    # Every member keeps a copy, so restore that of a follower.
+    leader = cluster.leader()
+    first, *others = sorted(cluster.hosts_by_name, key=lambda name: name == leader)
+    cluster.wait(lambda: "after" in installation.drain_reasons(first))
+
+    for name in cluster.hosts_by_name:
+        assert cluster.stop(name) == 0
+        (cluster.directory / name).rename(cluster.directory / f"{name}.upgraded")
+    snapshot = cluster.directory / f"{first}.upgraded" / "before-format-3.snapshot"
+    config = cluster.configure(cluster[first])
+    result = old_release.run("raft", "recover", "--from", str(snapshot), "--config", str(config))
+    assert result.returncode == 0, result.stderr
+    installation.start(first, old_release)
+    installation.dns.expect_change(2, 3, 4, 5, 6)
+    for name in others:
+        installation.start(name, old_release)
+        installation.ctl(first, "raft", "add-voter", name, cluster[name].address)
+
+    installation.check_failover(2, 3, 4, 5)
+    assert installation.drain_reasons(leader) == {"before"}
+    assert "critical" not in dict(installation.alerts(first))

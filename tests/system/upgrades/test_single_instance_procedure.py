@@ -84,3 +84,30 @@ def test_upgrade_keeps_drains_and_failover_without_an_alert(installation: Instal
     installation.check_failover(1, 2, 3, 4, 5)
     assert installation.alert_kinds() == set()
     assert installation.pager.pages() == set()
+
+
+def test_rollback_restores_the_state_from_before_the_upgrade(installation: Installation) -> None:
+    daemon, old_release = installation.daemon, installation.old_release
+    assert daemon.stop() == 0
+    daemon.start()
+    run_ctl_with_retries(daemon.ctl, "drain", "192.0.2.2", "--reason", "after")
+    installation.dns.expect_change(3, 4, 5, 6)
+
+    assert daemon.stop() == 0
+    state_dir = daemon.directory / "state"
+    (state_dir / "state.json.before-format-3").replace(state_dir / "state.json")
+    (state_dir / "notified.json").unlink(missing_ok=True)
+    result = old_release.run("fence", "reset", "--all", "--config", str(daemon.config), "--yes")
+    assert result.returncode == 0, result.stderr
+    daemon.start(release=old_release)
+
+    installation.dns.expect_change(2, 3, 4, 5, 6)
+    installation.check_failover(2, 3, 4, 5)
+    assert installation.drain_reasons() == {"before"}
+    # The history from before the upgrade and from after the rollback remains readable.
+    result = old_release.ctl(daemon.socket, "events", "--since", "1h")
+    assert '(reason "before")' in result.stdout, result.stderr
+    assert "added 192.0.2.2" in result.stdout
+    assert "the history has a gap" in result.stderr
+    assert installation.alert_kinds() == set()
+    assert installation.pager.pages() == set()

@@ -52,14 +52,14 @@ class DnsHistory:
         for has_time_left in poll_attempts():
             if len(self._seen) >= len(self._expected) or self._sampler.done() or not has_time_left:
                 break
-        assert self._seen == self._expected
+        assert self._seen == self._expected, (self._seen, self._expected)
 
     def close(self) -> None:
         """Stop, and fail if a query went unanswered or DNS has changed unexpectedly."""
         self._stop_event.set()
         self._executor.shutdown()
         self._sampler.result()
-        assert self._seen == self._expected
+        assert self._seen == self._expected, (self._seen, self._expected)
 
 
 class Pager(WebhookReceiver):
