@@ -107,6 +107,8 @@ def apply_command(state: EarlierState, changes: Iterable[tuple[str, bytes]]) -> 
     # A command without an update came from a leader that kept no facts, so they are outdated.
     facts_update = _FactsUpdate()
     for kind, payload in changes:
+        if kind not in _TYPE_BY_KIND:
+            raise ValueError(f"unknown kind of change {kind[:40]!r}")
         match msgspec.msgpack.decode(payload, type=_TYPE_BY_KIND[kind]):
             case _DecisionStep() as step:
                 state = _with_decisions(state, _expand_step(step, state.guard))
