@@ -15,13 +15,21 @@ def log_command(version: int, kind: str, payload: object) -> bytes:
 
 
 UNDECODABLE_COMMANDS = (
-    pytest.param(log_command(COMMAND_VERSION, "drain", {}), "'drain'", id="unknown kind"),
+    pytest.param(
+        log_command(COMMAND_VERSION, "drain", {}),
+        "unknown kind of change 'drain'",
+        id="unknown kind",
+    ),
     pytest.param(
         log_command(COMMAND_VERSION, "rows", {"updated": {"overrides": 1}}),
         "Expected `object`, got `int`",
         id="bad payload",
     ),
-    pytest.param(log_command(7, "drain", {}), "'drain'", id="unknown kind in version 7"),
+    pytest.param(
+        log_command(7, "drain", {}),
+        "unknown kind of change 'drain'",
+        id="unknown kind in version 7",
+    ),
     pytest.param(
         log_command(7, "overrides", 1),
         "Expected `object`, got `int`",
