@@ -9,7 +9,7 @@ import trio
 
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
-from dnslb.election.singleton import StateFileStore
+from dnslb.daemon.notify.notifier_store import NotifierStore
 from dnslb.incidents.hold_down import SAMPLE_S
 from dnslb.net.clock import Clock
 from tests.patience import WAIT_TIMEOUT_S
@@ -37,5 +37,5 @@ async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Pat
             if ALERT_KEY in hold_down.to_stored(Clock().now()):
                 break
         instance.stop()
-    state = await StateFileStore(tmp_path / "state/notified.json", Clock()).read()
+    state = await NotifierStore(tmp_path / "state/notified.json").read()
     assert ALERT_KEY in state.hold_downs

@@ -197,7 +197,9 @@ def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None
 
 def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
-    operator_state = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
+    operator_state = replace(
+        alert_log.status.operator, rejections={"c1": Approval("c1", "kim", 0.0)}
+    )
     alert_log.status = replace(alert_log.status, operator=operator_state)
     alert_log.publish(make_alert("info", "dropped", "c1"))
     alert_log.publish(make_alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
@@ -345,7 +347,7 @@ def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
     alert_log.publish(make_alert("warning", "held-first-contact", "4b3235b0"))
     operator_state = replace(
-        alert_log.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
+        alert_log.status.operator, rejections={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
     )
     alert_log.status = replace(alert_log.status, operator=operator_state)
     assert summarize_log_lines(alert_log.publish()) == [

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from types import SimpleNamespace
+from typing import Any
 
 import trio
 
@@ -22,6 +23,7 @@ from dnslb.daemon.notify.receiver_queue import (
 )
 from dnslb.errors import StoreError
 from dnslb.incidents.notification import Notification
+from dnslb.model.state.notifier_state import NotifierState
 from dnslb.model.state.stored_state import State, StateChange
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
@@ -35,22 +37,31 @@ LEASE_ALERT_KEY = ("kubernetes", "dns/dnslb")
 
 
 class FakeStore:
+    """The store that all instances share."""
+
+    state: Any = State()
+
     def __init__(self) -> None:
-        self.state = State()
         self.error: str | None = None
         self.delay_s = 0.0
 
-    async def read(self) -> State:
+    async def read(self) -> Any:
         await trio.lowlevel.checkpoint()
         return self.state
 
-    async def propose(self, changes: tuple[StateChange, ...]) -> State:
+    async def propose(self, changes: tuple[StateChange, ...]) -> Any:
         await trio.sleep(self.delay_s)
         if self.error is not None:
             raise StoreError(self.error)
         for change in changes:
-            self.state = self.state.apply(change)
+            self.state = change.apply(self.state)
         return self.state
+
+
+class FakeLocalStore(FakeStore):
+    """An instance's own store."""
+
+    state = NotifierState()
 
 
 class Inbox:
@@ -79,7 +90,11 @@ class NotifierHarness:
     """
 
     def __init__(
-        self, store: FakeStore, local_store: FakeStore, is_leader: bool, config: NotifyConfig | None
+        self,
+        store: FakeStore,
+        local_store: FakeLocalStore,
+        is_leader: bool,
+        config: NotifyConfig | None,
     ) -> None:
         self.is_leader = is_leader
         self.term = 1
@@ -139,7 +154,7 @@ class NotifierHarness:
 @asynccontextmanager
 async def running_notifier(
     store: FakeStore,
-    local_store: FakeStore,
+    local_store: FakeLocalStore,
     is_leader: bool = True,
     config: NotifyConfig | None = CONFIG,
 ) -> AsyncIterator[NotifierHarness]:

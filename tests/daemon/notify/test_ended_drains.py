@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dnslb.daemon.notify.failover_detector import GRACE_S
-from tests.daemon.notify.notifier_harness import CONFIG, FakeStore, running_notifier
+from tests.daemon.notify.notifier_harness import CONFIG, FakeLocalStore, FakeStore, running_notifier
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.fake_clock import FakeClock
 
@@ -18,7 +18,7 @@ A, B, C = (f"192.0.2.{n}" for n in (1, 2, 3))
 @pytest.mark.parametrize("recovers", [False, True])
 @pytest.mark.parametrize("is_clean_stop", [False, True])
 async def test_report_outlasts_a_restart_and_is_sent_once(autojump_clock, is_clean_stop, recovers):
-    local_store = FakeStore()
+    local_store = FakeLocalStore()
     config = replace(CONFIG, failovers=True)
     balancer = make_balancer("www.example.org", A, B, C)
     sim = ControllerSim(settings(balancer), ("example.org",)).start()

@@ -15,6 +15,7 @@ from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
     FIRST_OUTAGE_S,
     NO_LEADER_KEY,
+    FakeLocalStore,
     FakeStore,
     NotifierHarness,
     running_notifier,
@@ -34,7 +35,7 @@ async def running_follower(store: FakeStore) -> AsyncIterator[NotifierHarness]:
             await trio.sleep(0.5)
 
     async with (
-        running_notifier(store, FakeStore(), is_leader=False, config=BOTH) as follower,
+        running_notifier(store, FakeLocalStore(), is_leader=False, config=BOTH) as follower,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(replicate)
@@ -47,7 +48,7 @@ async def outage(unreachable=("chat", "pager")):
     """Yield a leader that has just opened a page, its follower, and their store."""
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore(), config=BOTH) as leader,
+        running_notifier(store, FakeLocalStore(), config=BOTH) as leader,
         running_follower(store) as follower,
     ):
         set_broken(leader, True, unreachable)
@@ -94,7 +95,7 @@ async def test_copy_has_the_ids_of_the_leaders_page(autojump_clock):
 async def test_copy_names_each_cause_of_the_page(autojump_clock):
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore(), config=BOTH) as leader,
+        running_notifier(store, FakeLocalStore(), config=BOTH) as leader,
         running_follower(store) as follower,
     ):
         set_broken(leader, True)
@@ -116,7 +117,7 @@ async def test_follower_sends_nothing_if_a_receiver_has_the_page(autojump_clock,
 async def test_follower_sends_a_page_that_has_worsened(autojump_clock):
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore(), config=BOTH) as leader,
+        running_notifier(store, FakeLocalStore(), config=BOTH) as leader,
         running_follower(store) as follower,
     ):
         leader.alerts.put("warning", *ALL_DOWN_KEY, "bad", "look")
@@ -132,7 +133,7 @@ async def test_follower_sends_a_page_that_has_worsened(autojump_clock):
 async def test_follower_sends_a_page_that_began_before_the_leader_had_lasted(autojump_clock):
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore(), config=BOTH) as leader,
+        running_notifier(store, FakeLocalStore(), config=BOTH) as leader,
         running_follower(store) as follower,
     ):
         set_broken(leader, True)
@@ -180,7 +181,7 @@ async def test_page_that_ends_before_anyone_can_send_it_becomes_a_warning(
 @pytest.mark.parametrize("has_resolved", [False, True])
 async def test_follower_that_restarts_still_resolves_the_page(autojump_clock, has_resolved):
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=BOTH) as leader:
+    async with running_notifier(store, FakeLocalStore(), config=BOTH) as leader:
         set_broken(leader, True)
         leader.fire(ALL_DOWN_KEY)
         async with running_follower(store) as follower:

@@ -11,6 +11,7 @@ from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
+    FakeLocalStore,
     FakeStore,
     NotifierHarness,
     running_notifier,
@@ -50,7 +51,7 @@ async def test_only_the_missed_page_of_a_short_incident_becomes_a_warning(
     autojump_clock, seconds, unreachable, to_chat, to_pager
 ):
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=BOTH) as member:
+    async with running_notifier(store, FakeLocalStore(), config=BOTH) as member:
         await lose_uplink(member, seconds, unreachable)
         assert [incident.severity for incident in store.state.incidents] == ["critical"]
         await trio.sleep(70)
@@ -62,14 +63,14 @@ async def test_only_the_missed_page_of_a_short_incident_becomes_a_warning(
 @pytest.mark.parametrize("others", [(), (replace(CHAT, error="has an invalid entry"),)])
 async def test_page_is_sent_if_no_receiver_accepts_warnings(autojump_clock, others):
     config = NotifyConfig(to=(*others, PAGER))
-    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as member:
         await lose_uplink(member)
         await trio.sleep(17)
     assert received(member, "pager") == [PAGE]
 
 
 async def test_page_is_sent_if_an_alert_returns_however_briefly(autojump_clock):
-    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=BOTH) as member:
         await lose_uplink(member)
         await trio.sleep(40)
         assert received(member, "pager") == []
@@ -85,18 +86,18 @@ async def test_next_leader_sends_the_warning_or_pages_if_none_lasts(
     autojump_clock, tenure_s, expected
 ):
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=BOTH) as member:
+    async with running_notifier(store, FakeLocalStore(), config=BOTH) as member:
         await lose_uplink(member)
     messages = []
     for _ in range(320 // tenure_s):
-        async with running_notifier(store, FakeStore(), config=BOTH) as member:
+        async with running_notifier(store, FakeLocalStore(), config=BOTH) as member:
             await trio.sleep(tenure_s)
         messages += received(member, "chat")
     assert messages == expected
 
 
 async def test_late_warning_is_no_duplicate_of_the_incidents_earlier_warning(autojump_clock):
-    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=BOTH) as member:
         member.alerts.put("warning", *ALL_DOWN_KEY, "bad", "look")
         await trio.sleep(65)
         await lose_uplink(member)
@@ -110,7 +111,7 @@ async def test_late_warning_is_no_duplicate_of_the_incidents_earlier_warning(aut
 async def test_receiver_of_a_held_back_page_is_reported_only_if_it_fails_again(
     autojump_clock, is_still_broken, expected
 ):
-    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=BOTH) as member:
         await lose_uplink(member, 42, ("pager",))
         member.inboxes["pager"].is_broken = is_still_broken
         await trio.sleep(130)
@@ -118,7 +119,7 @@ async def test_receiver_of_a_held_back_page_is_reported_only_if_it_fails_again(
 
 
 async def test_held_back_page_does_not_resolve_its_receivers_failure(autojump_clock):
-    async with running_notifier(FakeStore(), FakeStore(), config=BOTH) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=BOTH) as member:
         await lose_uplink(member, 120, ("pager",))
         member.inboxes["pager"].is_broken = True
         await trio.sleep(200)

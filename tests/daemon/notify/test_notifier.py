@@ -24,6 +24,7 @@ from tests.daemon.notify.notifier_harness import (
     FIRST_OUTAGE_S,
     LEASE_ALERT_KEY,
     NO_LEADER_KEY,
+    FakeLocalStore,
     FakeStore,
     NotifierHarness,
     running_notifier,
@@ -31,7 +32,7 @@ from tests.daemon.notify.notifier_harness import (
 
 
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
-    store, local_store = FakeStore(), FakeStore()
+    store, local_store = FakeStore(), FakeLocalStore()
     async with running_notifier(store, local_store) as old_leader:
         old_leader.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -49,7 +50,7 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
 
 
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
-    store, local_store = FakeStore(), FakeStore()
+    store, local_store = FakeStore(), FakeLocalStore()
     store.error = "no leader"
     for expected_notifications in ["firing raft-no-leader"], []:
         async with running_notifier(store, local_store, is_leader=False) as member:
@@ -73,7 +74,7 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
 async def test_hold_down_counts_the_time_in_earlier_processes(
     autojump_clock: MockClock, firing_s: float, downtime_s: float, expected_notifications: list[str]
 ) -> None:
-    store, local_store = FakeStore(), FakeStore()
+    store, local_store = FakeStore(), FakeLocalStore()
     notifications = []
     for _ in range(8):
         async with running_notifier(store, local_store, is_leader=False) as member:
@@ -90,7 +91,7 @@ async def test_hold_down_counts_the_time_in_earlier_processes(
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.error = "the command notify failed (1)"
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(1000)
@@ -115,7 +116,7 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
 
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -129,7 +130,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.notifier.tracker.set_stored_incidents(None)
         await trio.sleep(10)
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_ALERT_KIND]
@@ -140,7 +141,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
     autojump_clock: MockClock, config: NotifyConfig | None
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=config) as old_leader:
+    async with running_notifier(store, FakeLocalStore(), config=config) as old_leader:
         old_leader.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S - 2)
         assert old_leader.incident_series_labels == []
@@ -154,7 +155,9 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
             "www",
             ALL_DOWN_KEY[0],
         )
-    async with running_notifier(store, FakeStore(), is_leader=False, config=config) as new_leader:
+    async with running_notifier(
+        store, FakeLocalStore(), is_leader=False, config=config
+    ) as new_leader:
         assert new_leader.incident_series_labels == [labels]
         new_leader.is_leader = True
         new_leader.alerts.put("critical", *ALL_DOWN_KEY, "other words", "look")
@@ -167,7 +170,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
 
 
 async def test_open_incident_is_listed_with_the_id_of_its_page(autojump_clock: MockClock) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
         (incident,) = member.notifier.open_incidents
@@ -182,7 +185,7 @@ async def test_open_incident_is_listed_with_the_id_of_its_page(autojump_clock: M
 
 
 async def test_return_between_two_samples_delays_the_resolution(autojump_clock: MockClock) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
         member.alerts.clear(*ALL_DOWN_KEY)
@@ -199,7 +202,7 @@ async def test_return_between_two_samples_delays_the_resolution(autojump_clock: 
 async def test_consequence_of_a_local_cause_opens_no_incident_of_the_cluster(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(("raft-copy", "n1"))
         facts = AlertFacts(causes=(AlertKey("raft-copy", ""),))
         member.alerts.put("critical", "failover-blocked", "www", "blocked", "look", facts)
@@ -210,7 +213,7 @@ async def test_consequence_of_a_local_cause_opens_no_incident_of_the_cluster(
 
 
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.delivery_delay_s = 40.0
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -225,7 +228,7 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
 async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
     store = FakeStore()
     store.delay_s = 1000.0
-    async with running_notifier(store, FakeStore()) as member:
+    async with running_notifier(store, FakeLocalStore()) as member:
         for expected_count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
             await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -235,7 +238,7 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
     store = FakeStore()
     store.error = "disk full"
-    async with running_notifier(store, FakeStore()) as member:
+    async with running_notifier(store, FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(60)
         store.error = None
@@ -248,7 +251,7 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
     autojump_clock: MockClock,
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore()) as member:
+    async with running_notifier(store, FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S)
         member.error = "returned HTTP 400"
@@ -268,7 +271,7 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
 async def test_alert_is_notified_although_the_leader_keeps_changing(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         for _ in range(9):
             await trio.sleep(4)
@@ -280,7 +283,7 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
 async def test_impact_is_qualified_unless_the_leader_sends_it(
     autojump_clock: MockClock, is_leader: bool
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=is_leader) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=is_leader) as member:
         member.fire(ALL_DOWN_KEY if is_leader else LEASE_ALERT_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
     (notification,) = member.delivery_attempts
@@ -289,7 +292,7 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
 
 
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         assert member.notifications == ["firing resigned"]
@@ -300,8 +303,8 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
 ) -> None:
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore(), is_leader=False) as first_replica,
-        running_notifier(store, FakeStore(), is_leader=False) as second_replica,
+        running_notifier(store, FakeLocalStore(), is_leader=False) as first_replica,
+        running_notifier(store, FakeLocalStore(), is_leader=False) as second_replica,
     ):
         await trio.sleep(STARTUP_GRACE_S)
         for term in (1, 2):
@@ -331,7 +334,7 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
 async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         member.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         for stored_incidents in (member.notifier.tracker.own.incidents, ()):
@@ -344,12 +347,12 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
     autojump_clock: MockClock,
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), is_leader=False) as old_replica:
+    async with running_notifier(store, FakeLocalStore(), is_leader=False) as old_replica:
         old_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         old_replica.notifier.stop()
         await old_replica.notifier.resolve_orphaned_incidents()
-    async with running_notifier(store, FakeStore(), is_leader=False) as new_replica:
+    async with running_notifier(store, FakeLocalStore(), is_leader=False) as new_replica:
         new_replica.term = None  # It has never read the Lease.
         new_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(STARTUP_GRACE_S)
@@ -371,7 +374,7 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
 async def test_fenced_out_replica_resolves_its_page_when_it_stops(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.notifier.stop()
@@ -384,7 +387,7 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     autojump_clock: MockClock, regains_lease: bool
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), is_leader=False) as old_replica:
+    async with running_notifier(store, FakeLocalStore(), is_leader=False) as old_replica:
         old_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         old_replica.alerts.clear(*LEASE_ALERT_KEY)
@@ -392,7 +395,7 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
         await trio.sleep(2)
         old_replica.notifier.stop()
         await old_replica.notifier.resolve_orphaned_incidents()
-    async with running_notifier(store, FakeStore()) as new_replica:
+    async with running_notifier(store, FakeLocalStore()) as new_replica:
         await trio.sleep(STARTUP_GRACE_S + 3)
     assert old_replica.notifications + new_replica.notifications == [
         "firing kubernetes",
@@ -418,7 +421,7 @@ async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
     autojump_clock: MockClock, outage_s: float, message_count: int
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore()) as member:
+    async with running_notifier(store, FakeLocalStore()) as member:
         member.error = "returned HTTP 503"
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 20)
@@ -444,8 +447,8 @@ async def test_members_without_a_lasting_leader_report_failed_addresses_under_on
     store = FakeStore()
     hold_down_s = FIRST_OUTAGE_S if alert_key == ALL_DOWN_KEY else CRITICAL_DELAY_S
     async with (
-        running_notifier(store, FakeStore(), is_leader=False) as first,
-        running_notifier(store, FakeStore(), is_leader=False) as second,
+        running_notifier(store, FakeLocalStore(), is_leader=False) as first,
+        running_notifier(store, FakeLocalStore(), is_leader=False) as second,
     ):
         for member in (first, second):
             set_lasting_leader(member, exists=False)
@@ -469,10 +472,10 @@ async def test_members_without_a_lasting_leader_report_failed_addresses_under_on
 
 async def test_member_does_not_repeat_what_a_leader_has_reported(autojump_clock: MockClock) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore()) as leader:
+    async with running_notifier(store, FakeLocalStore()) as leader:
         leader.fire(BLOCKED_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-    async with running_notifier(store, FakeStore(), is_leader=False) as member:
+    async with running_notifier(store, FakeLocalStore(), is_leader=False) as member:
         set_lasting_leader(member, exists=False)
         member.fire(BLOCKED_KEY)
         await trio.sleep(STARTUP_GRACE_S)
@@ -482,7 +485,7 @@ async def test_member_does_not_repeat_what_a_leader_has_reported(autojump_clock:
 async def test_missing_leader_is_the_only_page_of_a_member_that_is_cut_off(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         set_lasting_leader(member, exists=False)
         member.fire(NO_LEADER_KEY, ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S)
@@ -492,7 +495,7 @@ async def test_missing_leader_is_the_only_page_of_a_member_that_is_cut_off(
 async def test_incident_resolves_although_the_lease_keeps_lapsing(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
         member.alerts.clear(*ALL_DOWN_KEY)
@@ -510,8 +513,8 @@ async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_le
 ) -> None:
     store = FakeStore()
     async with (
-        running_notifier(store, FakeStore()) as leader,
-        running_notifier(store, FakeStore(), is_leader=False) as follower,
+        running_notifier(store, FakeLocalStore()) as leader,
+        running_notifier(store, FakeLocalStore(), is_leader=False) as follower,
     ):
         for member in (leader, follower):
             set_lasting_leader(member, exists=False)
@@ -532,7 +535,7 @@ async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_le
 async def test_incident_is_listed_without_impact_only_if_its_alerts_rule_that_out(
     autojump_clock: MockClock, kind: str, impact: bool | None
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire((kind, "www"))
         await trio.sleep(2 * CRITICAL_DELAY_S)
         assert [i.affects_clients for i in member.notifier.open_incidents] == [impact]
@@ -540,7 +543,7 @@ async def test_incident_is_listed_without_impact_only_if_its_alerts_rule_that_ou
 
 async def test_open_incident_has_the_names_of_its_alerts(autojump_clock: MockClock) -> None:
     _, name = ALL_DOWN_KEY
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
         ((_, incident),) = member.notifier.tracker.open_incidents()

@@ -6,12 +6,13 @@ import pytest
 import trio
 
 from dnslb.incidents.hold_down import SAMPLE_S
-from dnslb.model.state.stored_state import State
+from dnslb.model.state.notifier_state import NotifierState
 from dnslb.model.state.table_rows import OutageWait
 from dnslb.model.state.tables import RowChange
 from dnslb.net.clock import next_tick
 from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
+    FakeLocalStore,
     FakeStore,
     NotifierHarness,
     running_notifier,
@@ -54,20 +55,20 @@ async def have_short_outage(member: NotifierHarness, seconds: int = 28) -> None:
 async def test_each_name_and_kind_of_outage_waits_once(
     autojump_clock, earlier_outage_s, key, wait_s
 ):
-    async with running_notifier(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as member:
         await have_short_outage(member, earlier_outage_s)
         assert await seconds_until_page(member, key) == wait_s
 
 
 async def test_follower_remembers_an_outage_when_it_becomes_leader(autojump_clock):
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         await have_short_outage(member)
         member.is_leader = True
         assert await seconds_until_page(member) == 10
 
 
 async def test_new_leader_continues_a_running_wait(autojump_clock):
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), is_leader=False) as member:
         member.fire(ALL_DOWN_KEY)
         await wait_for_samples(15)
         member.is_leader = True
@@ -78,7 +79,7 @@ async def test_new_leader_continues_a_running_wait(autojump_clock):
 async def test_outage_is_remembered_for_six_hours_even_after_a_crash(
     autojump_clock, downtime_h, wait_s
 ):
-    local_store = FakeStore()
+    local_store = FakeLocalStore()
     async with running_notifier(FakeStore(), local_store) as member:
         await have_short_outage(member)
     await trio.sleep(downtime_h * 3600)
@@ -88,7 +89,7 @@ async def test_outage_is_remembered_for_six_hours_even_after_a_crash(
 
 @pytest.mark.parametrize(("uptime_s", "is_clean_stop"), [(7, True), (14, True), (14, False)])
 async def test_restarts_continue_a_running_wait(autojump_clock, uptime_s, is_clean_stop):
-    local_store = FakeStore()
+    local_store = FakeLocalStore()
     for _ in range(14 // uptime_s):
         async with running_notifier(FakeStore(), local_store) as member:
             member.fire(ALL_DOWN_KEY)
@@ -102,8 +103,8 @@ async def test_restarts_continue_a_running_wait(autojump_clock, uptime_s, is_cle
 
 
 async def test_clock_that_was_set_back_does_not_extend_a_stored_wait(autojump_clock):
-    local_store = FakeStore()
+    local_store = FakeLocalStore()
     rows = {"all-down www": OutageWait(FakeClock().now().wall + 3600)}
-    await local_store.propose((RowChange(State(outage_waits=rows)),))
+    await local_store.propose((RowChange(NotifierState(outage_waits=rows)),))
     async with running_notifier(FakeStore(), local_store) as member:
         assert await seconds_until_page(member) == 10

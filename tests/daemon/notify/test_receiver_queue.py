@@ -20,6 +20,7 @@ from tests.daemon.notify.notifier_harness import (
     ALL_DOWN_KEY,
     FIRST_OUTAGE_S,
     LEASE_ALERT_KEY,
+    FakeLocalStore,
     FakeStore,
     running_notifier,
 )
@@ -41,7 +42,7 @@ async def test_broken_receiver_neither_delays_nor_repeats_messages(
     autojump_clock: MockClock, delay_s: float
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         chat, pager = member.inboxes["chat"], member.inboxes["pager"]
         chat.is_broken, chat.delay_s = True, delay_s
         member.fire(ALL_DOWN_KEY)
@@ -64,7 +65,7 @@ async def test_receivers_that_fail_together_get_no_resolution_of_their_own_failu
     autojump_clock: MockClock,
 ) -> None:
     config = config_with("a", "b", "c")
-    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as member:
         member.fire(ALL_DOWN_KEY)
         for is_broken in (True, False):
             member.inboxes["a"].is_broken = member.inboxes["b"].is_broken = is_broken
@@ -77,7 +78,7 @@ async def test_escalation_and_reminders_do_not_wait_for_a_broken_receiver(
     autojump_clock: MockClock,
 ) -> None:
     config = replace(TWO, remind_every_s=60)
-    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as member:
         chat, pager = member.inboxes["chat"], member.inboxes["pager"]
         chat.is_broken = True
         member.alerts.put("warning", *NO_ZONE_KEY, "bad", "look")
@@ -94,7 +95,7 @@ async def test_escalation_and_reminders_do_not_wait_for_a_broken_receiver(
 async def test_severity_is_the_lowest_that_a_receiver_gets(autojump_clock: MockClock) -> None:
     store = FakeStore()
     config = NotifyConfig(to=(TWO.to[0], replace(TWO.to[1], severity="critical")))
-    async with running_notifier(store, FakeStore(), config=config) as member:
+    async with running_notifier(store, FakeLocalStore(), config=config) as member:
         member.alerts.put("warning", "degraded", "api", "bad", "look")
         member.alerts.put("warning", *NO_ZONE_KEY, "bad", "look")
         await trio.sleep(65)
@@ -118,14 +119,14 @@ async def test_next_leader_sends_what_any_receiver_lacks(
     autojump_clock: MockClock, breaks_after_s: float, expected: list[str]
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(breaks_after_s)
         member.inboxes["chat"].is_broken = True
         await trio.sleep(STARTUP_GRACE_S)
         member.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(RESOLVE_S + 3)
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         await trio.sleep(5)
     assert member.inboxes["chat"].states() == member.inboxes["pager"].states() == expected
     assert store.state.incidents == ()
@@ -137,7 +138,7 @@ async def test_retry_limit_ends_the_wait_for_a_broken_receiver(
 ) -> None:
     monkeypatch.setattr(receiver_queue, "DELIVERY_ATTEMPTS_MAX", 3)
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         member.inboxes["chat"].is_broken = True
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S)
@@ -152,7 +153,7 @@ async def test_reload_that_drops_the_broken_receiver_repeats_nothing(
     names: tuple[str, ...],
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         member.inboxes["chat"].is_broken = True
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -167,7 +168,7 @@ async def test_reload_names_the_incidents_that_stay_open_at_a_removed_receiver(
     autojump_clock: MockClock,
 ) -> None:
     config = config_with("chat", "pager", "mail")
-    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as member:
         member.inboxes["chat"].is_broken = True
         member.fire(ALL_DOWN_KEY)
         await trio.sleep(FIRST_OUTAGE_S + 2)
@@ -183,7 +184,9 @@ async def test_reload_names_the_incidents_that_stay_open_at_a_removed_receiver(
 async def test_stopping_replica_resolves_its_page_although_another_receiver_hangs(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_notifier(FakeStore(), FakeStore(), is_leader=False, config=TWO) as member:
+    async with running_notifier(
+        FakeStore(), FakeLocalStore(), is_leader=False, config=TWO
+    ) as member:
         member.inboxes["chat"].delay_s = 30
         member.fire(("resigned", "dnslb"))
         await trio.sleep(PAGE_S)
@@ -197,7 +200,7 @@ async def test_shared_id_is_handed_over_and_reused_while_a_receiver_is_broken(
     autojump_clock: MockClock,
 ) -> None:
     store = FakeStore()
-    async with running_notifier(store, FakeStore(), config=TWO) as member:
+    async with running_notifier(store, FakeLocalStore(), config=TWO) as member:
         member.inboxes["chat"].is_broken = True
         for count in (1, 2):
             member.fire(LEASE_ALERT_KEY)
@@ -210,7 +213,7 @@ async def test_shared_id_is_handed_over_and_reused_while_a_receiver_is_broken(
 
 async def test_invalid_entry_is_reported_before_there_is_a_page(autojump_clock: MockClock) -> None:
     config = NotifyConfig(to=(replace(TWO.to[0], error="has an invalid entry"), TWO.to[1]))
-    async with running_notifier(FakeStore(), FakeStore(), config=config) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as member:
         await trio.sleep(65)
         member.notifier.reconfigure(TWO)
         await trio.sleep(RESOLVE_S + 5)
@@ -228,7 +231,7 @@ async def test_reload_uses_the_new_url_of_a_secret_file(
     def config(name: str) -> NotifyConfig:
         return NotifyConfig(to=(Receiver(1, name, url=Secret(name, tmp_path / "url")),))
 
-    async with running_notifier(FakeStore(), FakeStore(), config=config("old")) as member:
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config("old")) as member:
         member.fire(("no-zone", "api"))
         await trio.sleep(300)
         member.notifier.reconfigure(config("new"))

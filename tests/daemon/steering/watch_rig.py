@@ -89,7 +89,7 @@ class LuaProvider:
         return ZoneContents(records, len(records))
 
 
-class FactsOnlyStore:
+class RowsOnlyStore:
     def __init__(self) -> None:
         self.state = State()
         self.is_full = False
@@ -103,7 +103,7 @@ class FactsOnlyStore:
             raise StoreError("the disk is full")
         (change,) = changes
         assert isinstance(change, RowChange)
-        self.state = replace(self.state, facts=change.apply(self.state))
+        self.state = change.apply(self.state)
         self.commit_count += 1
         return self.state
 
@@ -120,7 +120,7 @@ class WatchRig:
         self.alert_times: list[float] = []
         self.provider = LuaProvider()
         self.queue = JobQueue(2)
-        self.store = FactsOnlyStore()
+        self.store = RowsOnlyStore()
         self.open_severities: set[str] = set()
         self._cancel_scope = trio.CancelScope()
         self.publish("fra", FRA_IP)

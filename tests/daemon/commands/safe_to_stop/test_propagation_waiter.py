@@ -185,8 +185,8 @@ class WaitRig:
         self._operations.status.set(replace(self.status, **fields))
 
     def replace_single_instance(self, owned: dict[RRsetKey, OwnedRRset]) -> ReplacedInstance:
-        instance = with_caches(ReplacedInstance(), owned, self.clock.now().wall)
-        self._operations.observe_state(State(facts=State(replaced_instances={"1": instance})))
+        instance = with_caches(ReplacedInstance(), State(owned=owned), self.clock.now().wall)
+        self._operations.observe_state(State(replaced_instances={"1": instance}))
         return instance
 
     def steer(self, answer: Answer, watched_ttl: int = 0) -> None:

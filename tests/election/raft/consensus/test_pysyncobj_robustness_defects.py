@@ -322,7 +322,7 @@ def test_a_command_is_never_cut_into_pieces() -> None:
 # ------------------------------------------------------------------------------------------ 15
 
 
-def test_command_that_raises_returns_its_error_and_later_commands_apply() -> None:
+def test_refused_command_returns_its_refusal_and_later_commands_apply() -> None:
     """Defect 15 of pysyncobj."""
     harness = MemberHarness("a")
     harness.wait(1)
@@ -332,7 +332,7 @@ def test_command_that_raises_returns_its_error_and_later_commands_apply() -> Non
         (bad_ticket, "applied"),
         (good_ticket, "applied"),
     ]
-    assert isinstance(harness.proposal_results[0].result, ValueError)
+    assert isinstance(harness.proposal_results[0].result, CommandRefused)
     assert harness.state_machine.applied_commands == [b"fine"]
 
 

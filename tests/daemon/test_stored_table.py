@@ -1,4 +1,4 @@
-"""Saving a table of facts: retries, concurrent saves, and the loss of the lease."""
+"""Saving a table of the stored state: retries, concurrent saves, and the loss of the lease."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import trio
 
 from dnslb.daemon.stored_table import StoredTable
 from dnslb.errors import StoreError
+from dnslb.model.state.stored_state import State
 from dnslb.model.state.table_rows import AddressOwner
 from tests.daemon.notify.notifier_harness import FakeStore
 
@@ -25,7 +26,7 @@ class Rig:
 
     def __init__(self) -> None:
         self.failures: list[StoreError] = []
-        self.table = StoredTable[AddressOwner]("address_owners", self.failures.append)
+        self.table = StoredTable[AddressOwner](State, "address_owners", self.failures.append)
         self.store = FakeStore()
         self.store.delay_s = 1.0
 
