@@ -56,9 +56,12 @@ def summarize_log_lines(lines: list[dict[str, Any]]) -> list[str]:
     return [f"{line['level']} {line['msg']}" for line in lines]
 
 
-@pytest.mark.parametrize(("severity", "level"), [("critical", "error"), ("warning", "warning")])
+@pytest.mark.parametrize(
+    ("severity", "level", "title"),
+    [("critical", "error", "no leader"), ("warning", "warning", "upgrade incomplete")],
+)
 def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
-    severity: Severity, level: str
+    severity: Severity, level: str, title: str
 ) -> None:
     alert_log, raft_alert = AlertLogHarness(), make_alert(severity, "raft-no-leader", "m1")
     (firing_line,) = alert_log.publish(raft_alert)
@@ -67,7 +70,7 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     assert firing_line["fields"] == {**identity_fields, "state": "firing", "next": "fix it"}
     assert alert_log.publish(raft_alert, after_s=86400) == []
     (resolved_line,) = alert_log.publish()
-    assert summarize_log_lines([resolved_line]) == ["info alert resolved: no leader"]
+    assert summarize_log_lines([resolved_line]) == [f"info alert resolved: {title}"]
     assert resolved_line["fields"] == {**identity_fields, "state": "resolved"}
 
 
