@@ -272,7 +272,7 @@ def test_all_overrides_are_listed() -> None:
         },
         pauses={"": Pause("", "move", "lee", NOW_WALL, NOW_WALL + 60)},
         approvals={"h1": Approval("h1", "kim", NOW_WALL)},
-        dropped={"h2": Approval("h2", "kim", NOW_WALL)},
+        rejections={"h2": Approval("h2", "kim", NOW_WALL)},
         deletions={"old.example.org": Approval("old.example.org", "kim", NOW_WALL)},
     )
     overrides = serializers.active_command_messages(make_status(operator=operator_state))

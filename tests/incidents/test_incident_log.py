@@ -29,6 +29,7 @@ from dnslb.model.views.status import (
     ZoneView,
 )
 from tests.doubles.operations import make_status
+from tests.incidents.migrated_incidents import migrated
 
 ALL_DOWN_KEY, AGENT_SILENT_KEY = ("all-down", "www"), ("agent-silent", "fra-1")
 ZONE, SERVER_SILENT_KEY = ("zone-error", "example.org"), ("server-silent", DNS_SUBJECT)
@@ -846,7 +847,7 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
     problems = (IncidentAlert(*SERVER_SILENT_KEY, "critical"), IncidentAlert(*ZONE, "critical"))
-    poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
+    poller = IncidentPoller(migrated(Incident("5f0c", "critical", 900.0, "no response", problems)))
     poller.fire(SERVER_SILENT_KEY, ZONE)
     assert poller.wait(2 * STARTUP_GRACE_S) == []
     poller.alerts_by_key.clear()

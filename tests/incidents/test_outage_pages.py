@@ -13,6 +13,7 @@ from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.incidents.tracker import IncidentTracker
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.incidents.migrated_incidents import migrated
 
 SERVERS = [f"192.0.2.{n}" for n in range(1, 5)]
 FALLBACK = "192.0.2.9"
@@ -143,5 +144,5 @@ def test_page_that_opened_with_a_hold_is_not_repeated_even_after_an_upgrade():
     installation.sim.vote_all(dict.fromkeys(SERVERS[1:], "down"))
     assert len(installation.run(30)) == 1
     (incident,) = installation.tracker.cluster.incidents
-    installation.change_leader((replace(incident, has_named_hold=UNSET),))
+    installation.change_leader(migrated(replace(incident, has_named_hold=UNSET)))
     assert installation.run(30) == []
