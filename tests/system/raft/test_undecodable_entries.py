@@ -48,7 +48,7 @@ def wait_for_exit_message(cluster: Cluster, name: str) -> str:
     assert process is not None
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 1, cluster[name].log
     cluster[name].process = None
-    assert "Traceback" not in cluster[name].log
+    assert "Traceback" not in cluster[name].log, cluster[name].log
     message = cluster[name].log.splitlines()[-1]
     assert "of the Raft log cannot be decoded" in message, cluster[name].log
     return message
@@ -83,7 +83,7 @@ def test_member_is_added_again_as_the_error_advises(make_cluster: MakeCluster) -
     message = wait_for_exit_message(cluster, "m3")
 
     assert "'dnslbctl raft remove-server NAME'" in message
-    cluster.raft("m1", "remove-server", "m3")
+    cluster.raft("m1", "remove-server", "m3", "--yes")
     shutil.move(cluster.directory / "m3", cluster.directory / "m3.old")
     cluster.start("m3")
     cluster.wait_ready("m3")
