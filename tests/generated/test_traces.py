@@ -43,7 +43,7 @@ def test_only_a_change_of_behaviour_changes_the_trace(
     monkeypatch.chdir(repository)
     subprocess.run(["git", "init", "--quiet"], check=True)
     for line in ("", "# A comment.", "PROPAGATION_S_MAX *= 2"):
-        commit_line("dnslb/model/state/stored_state.py", line)
+        commit_line("dnslb/model/state/decision_rows.py", line)
     cache = tmp_path / "cache"
 
     assert traces.main(["HEAD~2", "HEAD~1", "7", f"--cache={cache}"]) == 0

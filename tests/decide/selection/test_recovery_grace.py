@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
+from dnslb.model.state.stored_state import TIMER_TABLE_NAMES
 from tests.decide.controller_sim import ControllerSim
 from tests.decide.interruptions import (
     WWW,
@@ -54,7 +55,7 @@ def test_grace_period_does_not_restart(interruption, period_s):
         sim = interrupt(sim, interruption)
     assert_withdrawn_after(sim, GRACE_S - 10)
     sim.wait(5)
-    assert sim.state.tables_in_use == ()
+    assert not any(map(sim.state.table, TIMER_TABLE_NAMES))
 
 
 @pytest.mark.parametrize("interruption", ["removal", "restart"])
