@@ -32,7 +32,7 @@ from tests.fake_clock import FakeClock
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, B
 from tests.sources.prober.prober_harness import NO_RESPONSE, REFUSED_RESULT, ProberHarness
 
-PORT = Monitor("tcp", A, 80)
+PORT = Monitor("tcp", A, 80, kind="port")
 
 
 def website_checks(names: Iterable[str], address: str) -> list[Monitor]:
