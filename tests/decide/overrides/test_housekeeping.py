@@ -87,3 +87,19 @@ def test_command_while_an_expired_drain_is_being_removed(
     command_behind_housekeeping(sim, kind, address, has_failed)
 
     assert_drains(sim, *drained)
+
+
+def test_clear_finds_a_moved_record_although_the_clock_has_undone_the_expiry(
+    has_failed: bool,
+) -> None:
+    sim = start(WWW_LB)
+    assert sim.command("drain", IP_1, expires_wall=sim.now.wall + 30).ok
+    assert sim.command("drain", IP_2).ok
+    sim.wait(25)
+    sim.holds_commits = True
+    sim.wait(6)
+    sim.now = sim.now._replace(wall=sim.now.wall - 600)
+
+    command_behind_housekeeping(sim, "clear", IP_2, has_failed)
+
+    assert_drains(sim, IP_1)
