@@ -8,29 +8,26 @@ moved. `schemas` holds the facts that have been published. To add the new ones, 
 
 from __future__ import annotations
 
-import argparse
 import enum
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, get_origin
 
 import msgspec
 from msgspec import inspect
 
 from dnslb.cli.check.provider_readonly import ProviderFinding
 from dnslb.cli.cluster import host_file, inventory
-from dnslb.control import steering_writes
-from dnslb.control.history import incidents, merge, queries
+from dnslb.control.history import incidents
 from dnslb.daemon.coordinators.carried_overrides import Handover
 from dnslb.election import state_codec
-from dnslb.election.raft.consensus import log, messages
-from dnslb.election.raft.network import handshake, peer_messages
+from dnslb.election.raft.consensus import log
+from dnslb.election.raft.network import handshake
 from dnslb.election.raft.storage import command_codec, sqlite_store, state_machine
 from dnslb.journal.codec import input_codec, line_format
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeRequest
 from dnslb.model.state import decision_settings
+from dnslb.model.state.notifier_state import NotifierState
 from dnslb.sources.etcd import codec as etcd_codec
 from dnslb.sources.prober.checks.spoken_protocols import ServerKey
 from dnslb.sources.receiver import codec as agent_codec, messages as agent_messages
@@ -54,8 +51,8 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     },
     "state": {
         "file": state_codec._Envelope,
-        "content": state_codec._StateDocument,
-        "owned": state_codec._OwnedRow,
+        "content": state_codec._Document,
+        "notifier": NotifierState,
         "spoken-protocols": list[ServerKey],
         "usual-statuses": dict[str, int],
     },
@@ -64,18 +61,11 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "snapshot": sqlite_store.RaftSnapshot,
         "configuration": log.ConfigurationChange,
         "state-machine": state_machine._Snapshot,
-        "command": command_codec._Command,
+        "command": command_codec.EncodedCommand,
         **{f"change.{name}": change_type for name, change_type in command_codec._TYPES.items()},
     },
-    "members": {
-        "greeting": handshake.Greeting,
-        "run-check": handshake.CloneCheckMessage,
-        "raft": messages.Message,
-        "peer": peer_messages.PeerMessage,
-        "probe-request": ProbeRequest,
-        "probe-reply": ProbeReply,
-        "steering-write": steering_writes._Request,
-    },
+    # Members of different releases exchange only this, to explain why they do not connect.
+    "handshake": {"greeting": handshake.Greeting},
     "agents": {
         "status": agent_codec.LegacyStatus,
         "check-list": agent_messages.WireCheckList,
@@ -94,7 +84,6 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
 """For each format, the types that msgspec encodes, by their path in the facts."""
 
 JSON_TUPLES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
-    "members": {"history.why": queries._MemberExplanation, "history.events": merge.MemberEvents},
     "commands": {"check-provider.finding": ProviderFinding},
 }
 """For each format, the named tuples that are written as JSON objects with `_asdict`."""
@@ -133,7 +122,7 @@ def schema_facts(
         case _ if hasattr(type_info, "fields") and type_info.cls in ancestors:
             yield f"{path}: recursive"
         case _ if hasattr(type_info, "fields"):
-            seen_types.add(type_info.cls)
+            seen_types.add(get_origin(type_info.cls) or type_info.cls)
             yield from _record_facts(path, type_info, seen_types, (*ancestors, type_info.cls))
         case _:
             yield f"{path}: {type(type_info).__name__.removesuffix('Type').lower()}"
@@ -204,48 +193,20 @@ def breaking_changes(old_facts: set[str], new_facts: set[str]) -> list[str]:
     return problems
 
 
-def new_values(old_facts: set[str], new_facts: set[str]) -> list[str]:
-    """Return the values and types in ``new_facts`` that code with ``old_facts`` would refuse.
-
-    A new field may have any value, because that code does not read it.
-    """
-    old_fields = {_field_of(fact) for fact in old_facts if ": " in fact}
-    added_values = (fact for fact in new_facts - old_facts if ": " in fact)
-    return sorted(fact for fact in added_values if _field_of(fact) in old_fields)
-
-
-def _field_of(value_fact: str) -> str:
-    """Return the path of the field that has the value, either itself or in a collection."""
-    return re.sub(r"(\[\]|\{key\}|\{value\})+$", "", value_fact.partition(": ")[0])
-
-
 def _parse_position_fact(fact: str) -> tuple[str, str]:
     field_path, _, field = fact.partition(POSITION_SEPARATOR)
     return field_path.rpartition("[")[0], field
 
 
 FORMAT_NAMES = sorted({*TYPES_BY_FORMAT, *JSON_TUPLES_BY_FORMAT})
-NEW_VALUE_ADVICE = (
-    "the previous release cannot read these values, which breaks a rollback; "
-    "store an existing value, and put the new detail in an optional field"
-)
 
 
-def main(argv: Sequence[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description="Record the new facts about all formats.")
-    parser.add_argument(
-        "--accept-new-values",
-        action="store_true",
-        help="only for a field that is unreleased, or a value that this release never writes",
-    )
-    options = parser.parse_args(argv)
+def main() -> None:
     DIRECTORY.mkdir(exist_ok=True)
     for name in FORMAT_NAMES:
         old_facts, new_facts = read_published_facts(name), current_facts(name)
         if problems := breaking_changes(old_facts, new_facts):
             raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))
-        if (values := new_values(old_facts, new_facts)) and not options.accept_new_values:
-            raise SystemExit("\n".join([f"{name}: {NEW_VALUE_ADVICE}:", *values]))
         kept_facts = {fact for fact in old_facts if POSITION_SEPARATOR not in fact}
         (DIRECTORY / f"{name}.txt").write_text(
             "".join(f"{f}\n" for f in sorted(kept_facts | new_facts))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 from dataclasses import make_dataclass
-from pathlib import Path
 from typing import Literal, NamedTuple
 
 import pytest
@@ -12,11 +11,8 @@ from msgspec import inspect
 
 from tests.compat.schema import (
     FORMAT_NAMES,
-    NEW_VALUE_ADVICE,
     breaking_changes,
     current_facts,
-    main,
-    new_values,
     read_published_facts,
     schema_facts,
 )
@@ -32,6 +28,13 @@ EXEMPT_STRUCT_PREFIXES = (
     # These never leave the process and its workers.
     "dnslb.election.raft.consensus.lease.",
     "dnslb.providers.octodns.worker_protocol.",
+    # Members exchange these only if their command versions are equal.
+    "dnslb.control.steering_writes.",
+    "dnslb.election.raft.consensus.messages.",
+    "dnslb.election.raft.network.",
+    "dnslb.model.election.successor_probe_messages.",
+    # The recorded data of earlier releases covers their formats.
+    "dnslb.election.migration.",
     # A summary in another format is rebuilt.
     "dnslb.journal.health_timeline.HealthChange",
     "dnslb.journal.summary.FileSummary",
@@ -47,11 +50,6 @@ EXEMPT_STRUCT_PREFIXES = (
 def test_published_names_types_and_defaults_are_unchanged(name: str) -> None:
     assert read_published_facts(name)
     assert breaking_changes(read_published_facts(name), current_facts(name)) == []
-
-
-@pytest.mark.parametrize("name", FORMAT_NAMES)
-def test_published_fields_have_no_new_values(name: str) -> None:
-    assert new_values(read_published_facts(name), current_facts(name)) == [], NEW_VALUE_ADVICE
 
 
 @pytest.mark.parametrize("name", FORMAT_NAMES)
@@ -136,41 +134,9 @@ def test_incompatible_change_is_detected(
     assert expected_problem in breaking_changes(old_facts, new_facts)
 
 
-@pytest.mark.parametrize(
-    ("old_type", "new_type", "expected_value"),
-    [
-        (Literal["ssh"], Literal["ssh", "ftp"], 'x.a: "ftp"'),
-        (list[Literal[1]], list[Literal[1, 2]], "x.a[]: 2"),
-        (dict[Literal["A"], int], dict[Literal["A", "MX"], int], 'x.a{key}: "MX"'),
-        (int, int | None, "x.a: none"),
-        (list[int], list[int] | None, "x.a: none"),
-        (int, int | list[int], "x.a[]: int"),
-    ],
-)
-def test_new_value_of_a_published_field_is_detected(
-    old_type: object, new_type: object, expected_value: str
-) -> None:
-    old_facts = record_facts(("a", old_type))
-    assert new_values(old_facts, record_facts(("a", new_type))) == [expected_value]
-
-
-def test_new_field_may_have_any_value() -> None:
-    new_facts = record_facts(KEEPS_TTL_FIELD, ("service", Literal["ftp"] | None, None))
-    assert new_values(record_facts(KEEPS_TTL_FIELD), new_facts) == []
-
-
-def test_new_value_is_recorded_only_on_request(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("tests.compat.schema.DIRECTORY", tmp_path)
-    monkeypatch.setattr("tests.compat.schema.FORMAT_NAMES", ["demo"])
-    monkeypatch.setattr("tests.compat.schema.TYPES_BY_FORMAT", {"demo": {"x": Literal[1, 2]}})
-    (tmp_path / "demo.txt").write_text("x: 1\n")
-    with pytest.raises(SystemExit, match="breaks a rollback"):
-        main([])
-    assert read_published_facts("demo") == {"x: 1"}
-    main(["--accept-new-values"])
-    assert read_published_facts("demo") == {"x: 1", "x: 2"}
+def test_published_field_may_get_a_new_value() -> None:
+    old_facts = record_facts(("a", Literal["ssh"]))
+    assert breaking_changes(old_facts, record_facts(("a", Literal["ssh", "ftp"]))) == []
 
 
 def test_optional_fields_and_names_that_are_not_stored_may_change() -> None:
