@@ -46,7 +46,7 @@ def restart(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     return settle(successor.start())
 
 
-def restart_after_older_leader(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
+def restart_from_copies(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     """Restart from the migrated state of a release that stored only copies of the records."""
     sim.state = with_migrated(sim.state, copies_of(sim.state))
     return restart(sim, *lbs)

@@ -14,7 +14,7 @@ from tests.decide.overrides.harness import (
     WWW,
     reload,
     restart,
-    restart_after_older_leader,
+    restart_from_copies,
     settle,
     start,
 )
@@ -86,7 +86,7 @@ def test_drains_by_address_survive_the_conversion_and_are_cleared_by_name():
     assert not sim.state.operator.overrides
 
 
-@pytest.mark.parametrize("apply", [restart, restart_after_older_leader])
+@pytest.mark.parametrize("apply", [restart, restart_from_copies])
 def test_leader_without_the_names_keeps_the_drain_and_points_to_its_file(drained, apply):
     sim = apply(drained, replace(BOTH, server_names=()))
     assert published(sim) == {*WEB2}
