@@ -34,6 +34,8 @@ def test_lease_replicas_are_upgraded_and_rolled_back(site: UpgradeSite) -> None:
     foreign_records, old_markers = site.dns_setup.foreign(), site.dns_setup.markers()
 
     site.start_upgrade()
+    site.wait(lambda: any(new.is_ready for new in site.running(NEW_TAG)))
+    assert len(site.running(OLD_TAG)) <= 1, "an old follower could outlive the conversion"
     site.wait_for_rollout("deployment/dnslb")
     site.check_failover(2, 3, 4, 5)
     assert stable_override_fields(site.overrides(NEW_TAG)) == old_overrides
