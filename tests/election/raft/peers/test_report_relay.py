@@ -419,3 +419,27 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
             await cluster.open("b")
             daemon_b.monitors.set(MONITORS)
             await trio.sleep(2.0)
+
+
+async def test_reports_that_arrive_before_the_checks_are_known_are_not_lost(
+    autojump_clock: Clock,
+) -> None:
+    """A member connects before it has loaded its state, and the next report may be 10 s away."""
+    receiver = ReportRelay(FakeClock(), lambda peer, message: None)
+    receiver.on_connected("a")
+    sender = ReportRelay(FakeClock(), lambda peer, message: receiver.receive("a", message))
+    sender.relay(make_report("a"))
+    sender.relay(make_report("standalone", bytes((DOWN, UP))))
+    sender.on_connected("b")
+    await trio.sleep(2)
+    delivered: list[Report] = []
+
+    async def deliver(report: Report) -> None:
+        await trio.lowlevel.checkpoint()
+        delivered.append(report)
+
+    with trio.move_on_after(0.1):
+        await receiver.run(deliver, Watchable(MONITORS))
+    votes_by_agent = {report.agent: tuple(report.votes) for report in delivered}
+    assert votes_by_agent == {"a": (UP, DOWN), "standalone": (DOWN, UP)}
+    assert receiver.clock.now().mono - delivered[0].produced_mono >= 2
