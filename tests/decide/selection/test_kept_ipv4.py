@@ -115,6 +115,16 @@ def test_override_deletes_the_record_and_no_failed_address_creates_it(kind: Comm
         assert published(sim) == (PRIMARY_V6,)
 
 
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+def test_record_moves_to_a_standby_whose_ipv4_result_is_still_missing(kind: CommandKind) -> None:
+    """After a start, the result of a server's IPv6 address can be seconds ahead."""
+    sim = healthy_sim(settings_of(PRIMARY, STANDBY))
+    sim.vote_all({STANDBY_V4: "unknown"})
+    for address in (PRIMARY_V6, PRIMARY_V4):
+        assert sim.command(kind, address, insist=True).ok
+    assert published(sim) == STANDBY
+
+
 def test_policy_none_deletes_the_record() -> None:
     sim = healthy_sim(settings_of(PRIMARY, when_all_down="none"))
     sim.vote_all({PRIMARY_V4: "down"})
