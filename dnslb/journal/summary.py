@@ -27,7 +27,7 @@ from dnslb.model.votes.availability import Withdrawal
 
 log = logging.getLogger(__name__)
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 """Increase this whenever a summary of the same file would differ."""
 
 _EventRow = tuple[int, float, str, dict[str, Any]]
