@@ -518,7 +518,7 @@ class HealthdReceiver:
             f"runs agent {name} with version {version} of the agent protocol, but this instance "
             f"needs version {PROTOCOL_VERSION}"
         )
-        advice = f"run the same release of dnslb on agent {name} as on this instance"
+        advice = f"run the same release of dnslb on agent {name} as on the leader"
         self._alert_refused(name, request.peer, problem, advice)
         raise self._refusal(
             "wrong_version",

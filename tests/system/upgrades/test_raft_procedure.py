@@ -187,7 +187,10 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
 
     for name in cluster.hosts_by_name:
         assert cluster.stop(name) == 0
-        (cluster.directory / name).rename(cluster.directory / f"{name}.upgraded")
+        directory = cluster.directory / name
+        old_directory = directory.rename(directory.with_suffix(".upgraded"))
+        directory.mkdir(mode=0o700)
+        (old_directory / "journal").rename(directory / "journal")
     snapshot = cluster.directory / f"{first}.upgraded" / "before-format-3.snapshot"
     config = cluster.configure(cluster[first])
     result = old_release.run("raft", "recover", "--from", str(snapshot), "--config", str(config))
@@ -201,3 +204,4 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
     installation.check_failover(2, 3, 4, 5)
     assert installation.drain_reasons(leader) == {"before"}
     assert "critical" not in dict(installation.alerts(first))
+    assert "before" in old_release.ctl(cluster[first].socket, "events", "--since", "1h").stdout
