@@ -8,9 +8,7 @@ fields are sent to agents and members, and stored in the journal. The Go program
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Literal, NamedTuple
-
-from msgspec import Meta
+from typing import Literal, NamedTuple
 
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message, to_printable, truncate
 
@@ -94,7 +92,7 @@ class Reason(NamedTuple):
 
     It includes any leading separator, such as ": ".
     """
-    status: Annotated[int, Meta(ge=0, le=999)] = 0
+    status: int = 0
     """The HTTP status code, for ``status`` and ``external-redirect``."""
     leads_to: str = ""
     """The scheme and authority that an ``external-redirect`` points to."""

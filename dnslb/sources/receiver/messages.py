@@ -191,6 +191,12 @@ class WireReport(Struct, frozen=True):
     """See `Report.complete`."""
     results: list[WireResult]
 
+    def __post_init__(self) -> None:
+        # `Reason` cannot state this limit itself: `dnslb check` imports it, but not msgspec.
+        for i, result in enumerate(self.results):
+            if result.reason is not None and not 0 <= result.reason.status <= 999:
+                raise ValueError(f"results[{i}].reason: expected an HTTP status from 0 to 999")
+
 
 class RecheckRequests(Struct, frozen=True, omit_defaults=True):
     """The response to an agent's long poll."""
