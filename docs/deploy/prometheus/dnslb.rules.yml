@@ -125,7 +125,8 @@ groups:
       - alert: DnslbNobodyMayWrite
         expr: >-
           topk by (job) (1, max by (job, headline, cause) (
-          job:dnslb_incident:described{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          job:dnslb_incident:described{severity="critical",
+          kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
           and on (job) (present_over_time(job:dnslb_leaderless:present[150s])
           or dnslb_incident{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
           and on (job, instance) dnslb_lease_held == 1)))
