@@ -10,6 +10,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.discovery.file_sd.targets import parse_targets
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.dns.records import Capabilities
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
@@ -198,7 +199,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: ConfigLoader, tables_toml:
         )
         for file_path, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
-    settings = config.to_settings().with_discovery(targets_by_file, {})
+    settings = config.to_settings().with_discovery(Discovered(targets_by_file), {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
         "www.example.org@inside": ("10.0.0.1",),
         "www.example.org@outside": ("192.0.2.1",),

@@ -174,8 +174,7 @@ def process_state_and_parent(pid: int) -> tuple[str, int]:
     ("arguments", "expected_error"),
     [
         (["--duration", "soon"], "expected a duration"),
-        (["--pl", "-c", "--dur", "soon"], "expected a duration"),
-        (["-d=soon"], "expected a duration"),
+        (["--dur", "5"], "unknown flag '--dur'"),
         (["--nonsense"], "usage: dnslb demo"),
     ],
 )
