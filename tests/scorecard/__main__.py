@@ -58,7 +58,8 @@ def _observe(cases: list[Case], options: argparse.Namespace) -> Iterator[Observa
         run_case(parse_case("two/ipv4/1/shared-3/raft"))
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
-    log = partial(print, flush=True) if options.verbose else None
+    # Name the file, because `sys.stdout` is redirected while a deploy runs dnslbctl.
+    log = partial(print, file=sys.stdout, flush=True) if options.verbose else None
     yield from map_in_processes(partial(run_case, seed=options.seed, log=log), cases, options.jobs)
 
 

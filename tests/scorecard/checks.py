@@ -28,10 +28,15 @@ SYN_RETRIES_S = (1, 3, 7, 15)
 """When Linux repeats a connection attempt that got no response."""
 _REJECTION_S = 0.01
 _REFUSED = delayed_error_result(errno.ECONNREFUSED)
+_REDIRECT = CheckResult(False, Reason("status", status=302))
+"""Only `RedirectedChecks` gets this result, and follows it."""
 _DELAY_AND_RESULT_BY_STATE = {
     "up": (0.04, PASS_RESULT),
     "slow": (3.0, PASS_RESULT),
     "error": (0.01, CheckResult(False, Reason("status", status=502))),
+    "503": (0.01, CheckResult(False, Reason("status", status=503))),
+    "loop": (0.01, _REDIRECT),
+    "redirect": (0.002, _REDIRECT),
     "refused": (0.001, _REFUSED),
     "hang": (math.inf, None),
     "silent": (math.inf, None),
@@ -70,6 +75,8 @@ class _Request(_FakeCheck):
     monitor: Monitor
     label: str
     started_at: float = field(default_factory=trio.current_time)
+    is_redirected: bool = False
+    """Whether the web server responds with a redirect, whatever the state of the application."""
 
 
 @dataclass(eq=False)
@@ -130,7 +137,9 @@ class ModelledChecks(FakeCheckBackend):
                 request.result, request.due_at = _http_result(monitor, status), at + _REJECTION_S
                 self._update_idle_connection(request, "error")
                 return
-            if servers.traffic is not None and at >= servers.event_at:
+            if request.is_redirected:
+                state = "redirect"
+            elif servers.traffic is not None and at >= servers.event_at:
                 elapsed_s = at - servers.event_at
                 done_at = servers.traffic.serve_check(monitor.host, request.label, elapsed_s)
                 state = "error" if done_at is None else "up"

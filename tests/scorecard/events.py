@@ -24,6 +24,8 @@ class Event(NamedTuple):
     """How long clients send those requests."""
     calm_s: float = 0
     """How long an event lasts in which nothing happens."""
+    release: str = ""
+    """healthy or broken, if the operator deploys one. Its changes depend on the commands' times."""
 
     @property
     def duration_s(self) -> float:
@@ -104,6 +106,22 @@ def plain_events(server_count: int) -> dict[str, Event]:
         "uplink-60": Event(_fail([], "silent", for_s=60, part="uplink")),
         "all-links-5": Event(_fail([], "silent", for_s=5, part="all-links")),
         "all-links-60": Event(_fail([], "silent", for_s=60, part="all-links")),
+    }
+
+
+@cache
+def unpaired_events(server_count: int) -> dict[str, Event]:
+    """Return the further events without load, which the record does not pair with every value."""
+    every = range(1, server_count + 1)
+    return {
+        "calm": CALM,
+        "503": Event(_fail([1], "503")),
+        "redirect-loop": Event(_fail([1], "loop")),
+        # These outlast a pass over hundreds of names. All servers share the failed database.
+        "crash-300": Event(_fail([1], "refused", for_s=300)),
+        "shared-300": Event(_fail(every, "error", for_s=300)),
+        "deploy": Event([], cause_count=0, release="healthy"),
+        "broken-deploy": Event([], release="broken"),
     }
 
 

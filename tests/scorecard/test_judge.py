@@ -42,6 +42,19 @@ def test_failed_address_must_leave_in_time(name, withdrawn_at, faults):
     assert judge(observe(name, [WEB2], withdrawn_at)) == faults
 
 
+@pytest.mark.parametrize("event", ["503", "redirect-loop", "502/redirect-2", "502/before-start"])
+@pytest.mark.parametrize(("withdrawn_at", "faults"), [(30, ()), (31, ("wrong-answer",))])
+def test_neither_the_response_nor_the_moment_extends_the_time(event, withdrawn_at, faults):
+    assert judge(observe(f"two/ipv4/1/{event}", [WEB2], withdrawn_at)) == faults
+
+
+def test_name_that_a_reload_has_just_added_must_fail_over_too():
+    observation = observe("two/ipv4/2/502/after-reload", [WEB2], 10)
+    assert "wrong-answer" in judge(observation)
+    observation.writes.extend([write._replace(label="s2") for write in observation.writes])
+    assert not judge(observation)
+
+
 def test_page_does_not_excuse_a_wrong_answer():
     assert judge(observe("two/ipv4/1/502", incidents=["critical"])) == ("wrong-answer",)
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.scorecard.case import OPTIONS, parse_case
 from tests.scorecard.causes import CAUSES
+from tests.scorecard.events import unpaired_events
 from tests.scorecard.limiters import LIMITERS
 from tests.scorecard.mutations import MUTATIONS
 from tests.scorecard.pairs import LOAD_AXES, PLAIN_AXES, missing_pairs
@@ -36,6 +37,15 @@ PAST_BUGS = [
     "two/ipv4/12/502/window",
     "two/ipv4/12/502/ban",
     "two/ipv4/12/502/restart/bucket-429",
+    "two/ipv4/200/502",
+    "two/ipv4/200/502/after-restart",
+    "two/ipv4/200/502/first-start",
+    "two/ipv4/12/502/before-start",
+    "two/ipv4/8/503/redirect-1",
+    "two/ipv4/30/redirect-loop",
+    "two/ipv4/12/deploy",
+    "two/ipv4/12/broken-deploy",
+    "two/ipv4/200/broken-deploy",
 ]
 EVENTS_OF_EACH_BACKGROUND = [
     "crash",
@@ -45,11 +55,15 @@ EVENTS_OF_EACH_BACKGROUND = [
     "ipv4-of-all",
 ]
 CASES_PER_TEST = 10
+CI_NAMES_MAX = 60
+"""Larger cases are costly, so CI runs only those in `PAST_BUGS`."""
 
 
 def is_in_ci(name):
     """Choose about a quarter by a hash, so that a new case does not move the others."""
-    return name in PAST_BUGS or zlib.crc32(name.encode()) % 4 == 0
+    if name in PAST_BUGS:
+        return True
+    return parse_case(name).size <= CI_NAMES_MAX and zlib.crc32(name.encode()) % 4 == 0
 
 
 def batches():
@@ -104,7 +118,11 @@ def test_named_cases_are_recorded():
 
 
 def test_record_has_every_applicable_pair_of_values():
-    cases = [case for case in RECORD if not (case.background_name or case.limiter)]
+    cases = [
+        case
+        for case in RECORD
+        if not (case.background_name or case.limiter or case.moment_name or case.has_redirects)
+    ]
     assert not missing_pairs([case for case in cases if not case.application], PLAIN_AXES)
     assert not missing_pairs([case for case in cases if case.application], LOAD_AXES)
 
@@ -133,6 +151,23 @@ def test_every_limiter_meets_few_and_many_names_and_a_restart(event):
 
 def test_every_limiter_meets_an_outage():
     assert set(LIMITERS) <= {case.limiter for case in RECORD if case.event_name == "shared-120"}
+
+
+@pytest.mark.parametrize("moment", ["", "first-start", "after-restart", "after-reload"])
+def test_many_names_meet_each_kind_of_failure_at_each_moment(moment):
+    events = {c.event_name for c in RECORD if (c.size, c.moment_name) == (200, moment)}
+    assert {"502", "hang", "crash"} <= events
+
+
+def test_every_moment_redirect_and_unpaired_event_is_recorded():
+    assert {case.moment_name for case in RECORD} == set(OPTIONS["moment_name"])
+    assert {case.redirects for case in RECORD if case.limiter} == set(OPTIONS["redirects"])
+    assert set(unpaired_events(2)) <= {case.event_name for case in RECORD}
+
+
+def test_each_release_meets_few_and_many_names():
+    required = set(itertools.product(("healthy", "broken"), (12, 200)))
+    assert required <= {(case.event.release, case.size) for case in RECORD}
 
 
 def test_every_application_meets_a_stall_and_an_overload():
@@ -183,6 +218,15 @@ def test_new_fault_or_clearly_higher_share_is_worse(faults, percent, is_worse, c
         ("two/mixed/3/crash/ipv6-down", "needs IPv6 on the last server"),
         ("two/ipv4/3/stall-63/php/drained", "cannot leave out a background"),
         ("cname/ipv4/3/crash/url/ban", "no model of a limiter"),
+        ("cname/ipv4/3/redirect-loop/url", "no model of a redirect"),
+        ("two/ipv4/3/crash/first-start/drained", "a background needs minutes"),
+        ("two/ipv4/1/crash/after-reload", "needs two names"),
+        ("two/ipv4/3/crash/raft/add-name/leader-last/after-reload", "excludes after-reload"),
+        ("cname/ipv4/3/deploy/url", "no named server to drain"),
+        ("two/ipv4/3/deploy/restart", "no fixed duration"),
+        ("two/ipv4/3/deploy/min-published", "may rightly stop a deploy"),
+        ("two/ipv4/3/deploy/server-down", "a deploy's only background"),
+        ("two/ipv4/3/broken-deploy/website-down", "a deploy's only background"),
     ],
 )
 def test_invalid_name_of_a_case_is_explained(name, error):
