@@ -73,7 +73,7 @@ def test_peak_is_that_of_one_member_and_one_address():
 
 
 @pytest.fixture
-async def open_checks(nursery, autojump_clock):
+async def open_checks(nursery):
     def open_checks(servers):
         token = MEMBER.set("m1")
         checks = ModelledChecks(servers, None, nursery, None, lambda: None)
@@ -92,7 +92,9 @@ def set_state(servers, checks, state):
     ("name", "status", "is_healthy"),
     [("bucket-503", 503, False), ("window", 429, True), ("ban", 403, False)],
 )
-async def test_rejection_hides_a_hung_application(open_checks, name, status, is_healthy):
+async def test_rejection_hides_a_hung_application(
+    open_checks, autojump_clock, name, status, is_healthy
+):
     servers = CheckedServers(0, None, name)
     checks = open_checks(servers)
     set_state(servers, checks, "hang")
@@ -102,7 +104,7 @@ async def test_rejection_hides_a_hung_application(open_checks, name, status, is_
     assert (last.status if is_healthy else last.reason.status) == status
 
 
-async def test_port_checks_are_neither_counted_nor_rejected(open_checks):
+async def test_port_checks_are_neither_counted_nor_rejected(open_checks, autojump_clock):
     servers = CheckedServers(0, None, "ban")
     checks = open_checks(servers)
     assert all(checks.start(key, PORT, ()).healthy for key in range(30))
@@ -112,7 +114,9 @@ async def test_port_checks_are_neither_counted_nor_rejected(open_checks):
 
 @pytest.mark.parametrize("state", ["hang", "silent"])
 @pytest.mark.parametrize("name", ["", "ban"])
-async def test_request_that_waits_for_its_server_counts_once(open_checks, name, state):
+async def test_request_that_waits_for_its_server_counts_once(
+    open_checks, autojump_clock, name, state
+):
     servers = CheckedServers(0, None, name)
     checks = open_checks(servers)
     set_state(servers, checks, state)
