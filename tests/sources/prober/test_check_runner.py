@@ -116,7 +116,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
     async with server_context as port, open_runner() as (runner, waker):
         runner.start("a", monitor("http", port))
         await wait_for_wake(runner, waker)
-        assert runner.collect() == [("a", failed("stopped after 10 redirects"))]
+        assert runner.collect() == [("a", failed("redirect loop"))]
         assert runner.collect() == []
 
 

@@ -115,7 +115,8 @@ async def explain(
         return f"{path_note}; the server rejects the configured user and password"
     if reason == _UNAUTHORIZED_REASON and not has_passed:
         return f"{path_note}; set user and password, or add 401 to expect"
-    is_redirect = reason.leads_to or reason == http.TOO_MANY_REDIRECTS_RESULT.reason
+    endless_redirects = (http.TOO_MANY_REDIRECTS_RESULT.reason, http.REDIRECT_LOOP_RESULT.reason)
+    is_redirect = reason.leads_to or reason in endless_redirects
     body_text = "" if is_redirect else await _body_excerpt(monitor, trust, names, pace)
     if not body_text:
         return path_note

@@ -26,6 +26,7 @@ server {
     if ($cookie_seen) { add_header Set-Cookie "step=2"; return 302 /login; }
     add_header Set-Cookie "seen=ü; Path=/; HttpOnly"; return 302 /login;
   }
+  location = /loop { add_header Set-Cookie "seen=1"; return 302 /loop; }
   location = /latin.html { charset iso-8859-1; gzip_static always; }
   location = /www { return 200; }
 }
@@ -48,6 +49,11 @@ async def test_cookies_are_returned_within_the_redirects_of_a_check(nginx_port: 
     assert (
         await check_with_and_without_task(Monitor("http", "127.0.0.1", nginx_port, "/login"))
     ).healthy
+
+
+async def test_redirect_that_sets_the_same_cookie_again_is_a_loop(nginx_port: int) -> None:
+    result = await check_with_and_without_task(Monitor("http", "127.0.0.1", nginx_port, "/loop"))
+    assert (result.healthy, result.message) == (False, "redirect loop")
 
 
 async def test_cookies_are_added_to_a_configured_cookie_header(nginx_port: int) -> None:

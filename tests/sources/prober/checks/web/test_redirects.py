@@ -227,9 +227,30 @@ async def test_redirect_limit_matches_go_http_client() -> None:
             False,
             "stopped after 10 redirects",
         )
-    async with open_site({"/healthz": "/healthz"}) as site:
-        assert health_and_message(await run_check(site)) == (False, "stopped after 10 redirects")
-        assert len(site.requests) == 10
+
+
+@pytest.mark.parametrize("redirect_status", [302, 303])
+@pytest.mark.parametrize(
+    "locations_by_path",
+    [
+        {"/healthz": "/healthz"},
+        {"/healthz": "http://127.0.0.1:PORT/healthz"},
+        {"/healthz": "/a", "/a": "/healthz"},
+        {"/healthz": "/a", "/a": "/b", "/b": "/a"},
+    ],
+)
+async def test_redirect_loop_fails_without_repeating_a_request(
+    locations_by_path: dict[str, str], redirect_status: int
+) -> None:
+    async with open_site(locations_by_path, redirect_status=redirect_status) as site:
+        assert health_and_message(await run_check(site)) == (False, "redirect loop")
+        assert [path for path, _ in site.requests] == list(locations_by_path)
+
+
+async def test_redirect_to_the_same_url_is_followed_if_it_changes_the_method() -> None:
+    async with open_site({"/healthz": "/healthz"}, redirect_status=303) as site:
+        await run_check(site, http=HttpOptions(method="POST"))
+        assert site.methods == ["POST", "GET"] * 2
 
 
 @pytest.mark.slow
