@@ -46,7 +46,6 @@ CAUSES = {
     ),
     "late-names": "Names that are found minutes into an outage open another incident.",
     "redirect-503": "A 503 right after a redirect is taken for a limiter's, and is checked again.",
-    "redirect-loop": "A check follows a redirect loop for ten requests, and each waits for a turn.",
     "clear-unchecked": "`clear --wait` succeeds although its timeout left most names unchecked.",
     "clear-stale": (
         "`clear --wait` times out before it has rechecked all websites that failed during the "
