@@ -15,6 +15,7 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.readiness import WriteBlocked
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.dns.wire import encode_query
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX
@@ -420,7 +421,11 @@ async def test_refused_write_releases_its_concurrency_slot(start_named: StartNam
 
 @pytest.mark.slow
 async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartNamed) -> None:
-    """Each adds its own address to what it read, and retries after a conflict or a failed read."""
+    """Each adds its own address to what it read, and retries after a conflict or a failed read.
+
+    If the others change the RRset during every attempt to confirm a read, writes are blocked until
+    the next read, so that is retried too.
+    """
     server = start_named(NamedZone(ZONE, "www A 192.0.2.100\n"))
 
     async def add_address(provider: Rfc2136Provider, address: str) -> None:
@@ -432,7 +437,7 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartN
             desired_rrset = address_rrset(WWW, address, *reading.rrsets[WWW_A_KEY].values)
             try:
                 prepared_write = await provider.prepare(make_plan(reading, desired_rrset), TOKEN)
-            except ProviderConflict:
+            except (ProviderConflict, WriteBlocked):
                 continue
             try:
                 await prepared_write.send()
