@@ -23,6 +23,7 @@ from dnslb.election.migration.earlier_state import (
     copy_key,
     stored_subject,
 )
+from dnslb.model.state.stored_state import merge_rows
 
 _HISTORY_MAX = 256
 _OTHER_BALANCERS_KEY = ""
@@ -153,7 +154,7 @@ def _with_rows(state: EarlierState, kind: str, fields: Mapping[str, Any]) -> Ear
     match kind:
         case "overrides":
             copies = {copy_key(copy): copy for copy in fields["overrides"]}
-            return replace(state, copies=_merged(state.copies, copies))
+            return replace(state, copies=merge_rows(state.copies, copies))
         case "clear-overrides":
             keys = [(lb, stored_subject(endpoint_id)) for lb, endpoint_id in fields["keys"]]
             return replace(state, copies=_without(state.copies, keys))
@@ -164,16 +165,16 @@ def _with_rows(state: EarlierState, kind: str, fields: Mapping[str, Any]) -> Ear
             return replace(state, pauses=_without(state.pauses, fields["scopes"]))
         case "approve":
             rows = {row["held_id"]: row for row in fields["approvals"]}
-            approvals = _merged(state.approvals, rows)
+            approvals = merge_rows(state.approvals, rows)
             return replace(state, approvals=approvals, dropped=_without(state.dropped, rows))
         case "drop":
             rows = {row["held_id"]: row for row in fields["drops"]}
             approvals = _without(state.approvals, rows)
-            return replace(state, approvals=approvals, dropped=_merged(state.dropped, rows))
+            return replace(state, approvals=approvals, dropped=merge_rows(state.dropped, rows))
         case "deletion":
             return replace(state, deletions={**state.deletions, fields["name"]: fields["by"]})
         case "found":
-            return replace(state, found=_merged(state.found, fields["found"]))
+            return replace(state, found=merge_rows(state.found, fields["found"]))
         case _:
             return replace(state, incidents=tuple(fields["incidents"]))
 
@@ -217,12 +218,12 @@ def _with_decisions(state: EarlierState, decisions: _Decisions) -> EarlierState:
         state,
         owned=_with_owned(state.owned, decisions.owned),
         guard=decisions.guard,
-        places=_merged(state.places, places),
+        places=merge_rows(state.places, places),
     )
 
 
 def _with_owned(owned: Mapping[Pair, Row], changes: Mapping[Pair, Row]) -> Mapping[Pair, Row]:
-    return _merged(_without(owned, changes), changes)
+    return merge_rows(_without(owned, changes), changes)
 
 
 def _expand_step(step: _DecisionStep, guard: Guard) -> _Decisions:
@@ -240,10 +241,10 @@ def _expand_step(step: _DecisionStep, guard: Guard) -> _Decisions:
     kept_out = {key for key, is_kept in step.kept_out.items() if is_kept}
     new_guard = Guard(
         window=_updated_window(guard.window, step),
-        held=_merged(guard.held, held),
-        flaps=_merged(guard.flaps, flaps),
+        held=merge_rows(guard.held, held),
+        flaps=merge_rows(guard.flaps, flaps),
         episodes=step.episodes,
-        lost=_merged(guard.lost, {key: at_anchor(age_s) for key, age_s in step.lost.items()}),
+        lost=merge_rows(guard.lost, {key: at_anchor(age_s) for key, age_s in step.lost.items()}),
         kept_out=guard.kept_out.difference(step.kept_out).union(kept_out),
     )
     return _Decisions(step.owned, new_guard, step.places)
@@ -261,16 +262,5 @@ def _updated_window(window: Window | None, step: _DecisionStep) -> Window | None
     return Window(window.age_s, counts, window.withdrawn.union(step.withdrawn))
 
 
-def _merged(rows: Mapping[_Key, Row], changes: Mapping[_Key, Row]) -> Mapping[_Key, Row]:
-    """Return ``rows`` with ``changes``, in which None removes a row."""
-    if not changes:
-        return rows
-    merged = {**rows, **changes}
-    for key, row in changes.items():
-        if row is None:
-            del merged[key]
-    return merged
-
-
 def _without(rows: Mapping[_Key, Row], keys: Iterable[_Key]) -> Mapping[_Key, Row]:
-    return _merged(rows, dict.fromkeys(keys))
+    return merge_rows(rows, dict.fromkeys(keys))

@@ -193,11 +193,12 @@ class RecordDecisions:
             rrsets.pop(key, None)
             if rrset is not None:
                 rrsets[key] = rrset
+        locations = {zone: location or None for zone, location in self.zone_locations.items()}
         return structs.replace(
             state,
             owned=rrsets,
             guard=self.guard,
-            zone_locations=merge_rows(state.zone_locations, self.zone_locations),
+            zone_locations=merge_rows(state.zone_locations, locations),
             zone_holders=merge_rows(state.zone_holders, self.zone_holders),
         )
 
@@ -208,10 +209,16 @@ StateChange = RowChange[State] | RecordDecisions
 def merge_rows(
     rows: Mapping[_Key, _Row], updates: Mapping[_Key, _Row | None]
 ) -> Mapping[_Key, _Row]:
-    """Return ``rows`` with ``updates``, in which an empty value or None removes the row."""
+    """Return ``rows`` with ``updates``, in which None removes a row."""
     if not updates:
         return rows
-    return {key: row for key, row in {**rows, **updates}.items() if row}
+    merged = dict(rows)
+    for key, row in updates.items():
+        if row is None:
+            merged.pop(key, None)
+        else:
+            merged[key] = row
+    return merged
 
 
 def update_rows(**updates_by_table: Mapping[str, Any]) -> RowChange[State]:

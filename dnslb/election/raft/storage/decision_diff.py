@@ -26,7 +26,7 @@ from dnslb.model.state.decision_rows import (
     OwnedRRset,
     WithdrawalWindow,
 )
-from dnslb.model.state.stored_state import RecordDecisions, State
+from dnslb.model.state.stored_state import RecordDecisions, State, merge_rows
 
 AGE_TOLERANCE_S = 0.5
 """When two versions of the state are compared, ages that differ by at most this many seconds count
@@ -105,10 +105,10 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         }
         guard = GuardState(
             self._updated_window(old_guard.window),
-            _apply_changes(old_guard.held, held_updates_by_key),
-            _apply_changes(old_guard.flaps, flaps_by_member),
+            merge_rows(old_guard.held, held_updates_by_key),
+            merge_rows(old_guard.flaps, flaps_by_member),
             self.episodes,
-            _apply_changes(old_guard.withdrawal_ages, loss_ages),
+            merge_rows(old_guard.withdrawal_ages, loss_ages),
             kept_out_members,
         )
         decisions = RecordDecisions(self.owned, guard, self.zone_locations, self.zone_holders)
@@ -284,13 +284,3 @@ def _diff_mappings(
     """Return None for each removed key, followed by the new and changed items."""
     updates = {key: v for key, v in new.items() if key not in old or not is_same(old[key], v)}
     return {key: None for key in old if key not in new} | updates
-
-
-def _apply_changes(base: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
-    if not changes:
-        return base
-    merged_mapping = {**base, **changes}
-    for key, value in changes.items():
-        if value is None:
-            del merged_mapping[key]
-    return merged_mapping
