@@ -8,18 +8,21 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 
 _COMMON_BYTES = 64 * 1024
 """Room for what does not depend on the names, such as the operator's commands."""
+_FAILURE_ROWS_BYTES = 60 * 1024
+"""Room for the times in `State.failures`, which has at most 250 rows of 245 bytes plus a key."""
 
 
 def failover_bytes_max(lbs: Iterable[LoadBalancer]) -> int:
     """Return an upper bound of what is stored, as JSON, when all addresses fail and flap."""
-    total_bytes = _COMMON_BYTES
+    total_bytes = _COMMON_BYTES + _FAILURE_ROWS_BYTES
     for lb in lbs:
         # An incident, a held change, and the RRset of another address family.
         total_bytes += 5 * len(lb.name) + 600
         for address in (*lb.addresses, *lb.policy.fallback):
-            # Rows in the guard's window, withdrawals, flaps and failbacks, its failure time, and
-            # the RRset's lists of intended, earlier and withdrawn addresses.
-            total_bytes += 5 * len(lb.name) + 10 * len(address) + 300
+            # Five rows have the name and the address: the guard's window, withdrawals, flaps and
+            # failbacks, and the failure. Eight lists have the address: intended, four earlier
+            # writes, withdrawn, the hold and its reason. The rest is ages and punctuation.
+            total_bytes += 5 * len(lb.name) + 13 * len(address) + 200
     return total_bytes
 
 
