@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 import dns.message
 import dns.opcode
@@ -18,8 +19,10 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, Prov
 from dnslb.model.dns.readiness import WriteBlocked
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.dns.wire import encode_query
+from dnslb.providers.bind import reader
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX
 from dnslb.providers.bind.provider import BATCH_SIZE_MAX, PreparedUpdate, Rfc2136Provider
+from dnslb.providers.bind.update_messages import Prerequisite
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.bind.harness import (
     TOKEN,
@@ -453,3 +456,45 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartN
                 nursery.start_soon(partial(add_address, provider, f"192.0.2.{host}"))
         reading = await provider.read(ZONE, frozenset({WWW}))
     assert len(reading.rrsets[WWW_A_KEY].values) == 21
+
+
+@pytest.mark.slow
+async def test_rrset_that_changes_during_every_confirmation_is_blocked_until_a_quiet_read(
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.100\n"))
+    desired_rrset = address_rrset(WWW, "192.0.2.200")
+    rival_addresses: list[str] = []
+    find_failures = reader.PrimaryZoneReader._all_failed_prerequisites
+
+    async def confirm_after_rival_write(*arguments: Any) -> list[Prerequisite] | None:
+        address = f"192.0.2.{len(rival_addresses) + 1}"
+        rival_addresses.append(address)
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", address))
+        return await find_failures(*arguments)
+
+    async with open_provider(server, fence_token=TOKEN) as provider:
+        with monkeypatch.context() as patch:
+            patch.setattr(reader, "RETRY_DELAYS_S", (0.0, 0.0, 0.0))
+            patch.setattr(
+                reader.PrimaryZoneReader, "_all_failed_prerequisites", confirm_after_rival_write
+            )
+            busy_reading = await provider.read(ZONE, frozenset({WWW}))
+        assert len(rival_addresses) == 3
+        assert list(busy_reading.blockers) == [WWW_A_KEY]
+        assert "find what keeps changing the records" in busy_reading.blockers[WWW_A_KEY].fix
+
+        # The last attempt ends with a query, so only one more change makes the reading outdated.
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.99"))
+        records_before = await read_records(server)
+        serial_before = server.serial(ZONE)
+        with pytest.raises(WriteBlocked, match=f"cannot update {WWW} A"):
+            await provider.prepare(make_plan(busy_reading, desired_rrset), TOKEN)
+        assert await read_records(server) == records_before
+        assert server.serial(ZONE) == serial_before
+
+        quiet_reading = await provider.read(ZONE, frozenset({WWW}))
+        assert quiet_reading.blockers == {}
+        assert quiet_reading.rrsets[WWW_A_KEY].values == ("192.0.2.99",)
+        await apply_plan(provider, make_plan(quiet_reading, desired_rrset))
+        assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[WWW_A_KEY] == desired_rrset
