@@ -18,7 +18,7 @@ def unplanned_names(config: Config, alerts: Iterable[Attention]) -> list[str]:
     for alert in alerts:
         if alert["kind"] != Kind.ENDPOINTS_FROM or alert["severity"] == "info":
             continue
-        names.update(alert.get("about", {}).get("names", ()))
+        names.update(alert["about"].get("names", ()))
         source = alert["subject"].removeprefix("names in ")
         names.update(f"*.{table.domain}" for table in config.name_tables if source in table.sources)
     return sorted(names)

@@ -70,11 +70,7 @@ create table if not exists accepted (
     member text primary key, incarnation text not null, run text not null, digest integer not null
 ) strict, without rowid;
 """
-"""The tables for run ids.
-
-They were added without a new format version: 0.1.0 ignores unknown tables, so it can still start on
-the same directory.
-"""
+"""The tables for run ids. A database of 0.1.0 has the same format version, but lacks them."""
 
 
 class _HardStateRow(msgspec.Struct, forbid_unknown_fields=True):
