@@ -36,7 +36,7 @@ WITHDRAWAL_TIMEOUT_S = 120.0
 
 
 class Observation(TypedDict):
-    """What happened during one step."""
+    """The duration, notifications and final statuses of one step."""
 
     duration_s: float
     notifications: list[dict[str, Any]]

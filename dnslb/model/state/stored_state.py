@@ -149,7 +149,7 @@ class State(Tables, frozen=True):
 
     @property
     def operator(self) -> OperatorState:
-        """What operators have commanded, with the overrides as far as their coverage is stored."""
+        """The operators' commands. Overrides apply only as far as their coverage is stored."""
         records = records_from_rows(self.overrides)
         in_effect = overrides_in_effect(records)
         return self.operator_with(in_effect, hidden_overrides(records, in_effect))
