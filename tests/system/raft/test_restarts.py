@@ -23,7 +23,8 @@ WWW = f"www.{ZONE}"
 DRAINED_IP = "192.0.2.4"
 SMALL_DISK_MEMBER = "m2"
 """The member whose disk fills up."""
-DRAIN_COMMANDS_MAX = 500
+DRAIN_COMMANDS_MAX = 1500
+"""About twice as many as fit into the space that a member reserves for a failover."""
 
 
 def drain(cluster: Cluster, name: str, reason: str) -> None:
