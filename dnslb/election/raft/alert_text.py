@@ -22,6 +22,11 @@ _RESET_ADVICE = (
     "shows how to add it"
 )
 OTHER_CLUSTER_ADVICE = f"stop the member whose cluster is outdated or unwanted, {_RESET_ADVICE}"
+UPGRADE_ADVICE = (
+    "upgrade the members that run the older release; while dnslbctl members shows a leader there, "
+    "upgrade one at a time, the leader last"
+)
+"""It names no member, because an upgraded member cannot tell which of the others leads."""
 FINISH_UPGRADE_ADVICE = (
     "a majority of the voters must run the same dnslb release: start those that are down, or fix "
     "the network between them, and upgrade the others"
@@ -181,7 +186,7 @@ def other_release_alert(local_id: str, voter_ids: Sequence[str], *, is_upgraded:
     if is_upgraded:
         problem = f"{local_id} is waiting for the other members to be upgraded"
         release = "an older"
-        step = "upgrade the other members one at a time, the leader last"
+        step = UPGRADE_ADVICE
     else:
         problem = f"{local_id} cannot rejoin the cluster until it is upgraded"
         release = "a newer"

@@ -155,6 +155,11 @@ def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
     installation.ctl("m2", "drain", "192.0.2.2", "--reason", "midway")
     installation.dns.expect_change(3, 4, 5, 6)
     installation.wait_for_warning("m3", "raft-no-leader")
+    snapshot = cluster.directory / "dnslb.snapshot"
+    snapshot.write_text("saved before the upgrade")
+    result = cluster.ctl("m3", "raft", "snapshot", "save", str(snapshot))
+    assert (result.returncode, snapshot.read_text()) == (1, "saved before the upgrade")
+    assert "take the snapshot on m1 or m2" in result.stderr
 
     assert cluster.stop("m2") == 0
     cluster.wait(lambda: ("m3", NO_LEADER) in installation.pager.pages())
