@@ -55,6 +55,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "notifier": NotifierState,
         "spoken-protocols": list[ServerKey],
         "usual-statuses": dict[str, int],
+        "working-websites": dict[str, bool],
     },
     "raft-storage": {
         "hard-state": sqlite_store._HardStateRow,

@@ -1,4 +1,4 @@
-"""After a restart, a server's first failed websites withdraw it from its unchecked ones too."""
+"""After a restart, a server also leaves the unchecked websites that the agents presume down."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, settings
 
 A, B = "192.0.2.1", "192.0.2.2"
@@ -26,6 +26,9 @@ def results(address: str, names: list[str], failure: Reason | None = None) -> Re
     return {(address, name): failure for name in names}
 
 
+PRESUMED = results(A, NAMES, PRESUMED_DOWN)
+
+
 def report(sim: ControllerSim, website_results: Results, seconds: int = 5) -> None:
     for _ in range(seconds):
         monitors = sim.status.monitors
@@ -36,7 +39,10 @@ def report(sim: ControllerSim, website_results: Results, seconds: int = 5) -> No
             if failure := website_results.get(key):
                 reasons[index] = failure
             is_checked = monitor.protocol == "tcp" or key in website_results
-            votes.append(DOWN if failure else UP if is_checked else UNKNOWN)
+            if failure == PRESUMED_DOWN or not is_checked:
+                votes.append(UNKNOWN)
+            else:
+                votes.append(DOWN if failure else UP)
         for agent in sim.settings.agents:
             now = sim.now
             sim.feed(
@@ -59,7 +65,7 @@ def restarted(**policy: object) -> ControllerSim:
 @pytest.mark.parametrize("failure", [TIMEOUT, Reason("status", status=502)])
 def test_failed_server_leaves_its_unchecked_names_until_their_own_checks_pass(failure) -> None:
     sim = restarted()
-    first_results = results(A, NAMES[:7], failure) | results(B, NAMES[:7])
+    first_results = PRESUMED | results(A, NAMES[:7], failure) | results(B, NAMES[:7])
     report(sim, first_results)
     assert {sim.dns(name) for name in NAMES} == {(B,)}
     assert "presumed down" in sim.status.loadbalancers[UNCHECKED].endpoints[0].reason
@@ -68,25 +74,15 @@ def test_failed_server_leaves_its_unchecked_names_until_their_own_checks_pass(fa
     assert sim.dns(UNCHECKED) == (A, B)
 
 
-@pytest.mark.parametrize(
-    "first_results",
-    [
-        results(A, NAMES[:6], TIMEOUT) | results(B, NAMES[:7]),
-        results(A, NAMES[:7], TIMEOUT) | results(A, NAMES[7:11]) | results(B, NAMES[:11]),
-        results(A, NAMES[:7], TIMEOUT) | results(B, NAMES[:7], TIMEOUT),
-        results(A, NAMES[:7], Reason("status", status=404)) | results(B, NAMES[:7]),
-    ],
-    ids=["too few", "too many pass", "no server works", "not set up"],
-)
-def test_other_first_results_leave_unchecked_names_alone(first_results: Results) -> None:
+def test_failures_without_a_presumption_leave_unchecked_names_alone() -> None:
     sim = restarted()
-    report(sim, first_results)
+    report(sim, results(A, NAMES[:7], TIMEOUT) | results(B, NAMES[:7]))
     assert sim.dns(UNCHECKED) == (A, B)
 
 
 def test_address_is_unknown_where_the_presumption_does_not_count() -> None:
     sim = restarted(failback="manual")
-    first_results = results(A, NAMES[:7], TIMEOUT) | results(B, NAMES)
+    first_results = PRESUMED | results(A, NAMES[:7], TIMEOUT) | results(B, NAMES)
     report(sim, first_results)
     assert sim.dns(UNCHECKED) == (A, B)
     assert sim.status.loadbalancers[UNCHECKED].endpoints[0].counts_as == "unknown"

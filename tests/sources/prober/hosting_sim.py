@@ -16,6 +16,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UNKNOWN
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
+from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
 
 A, B = "192.0.2.1", "192.0.2.2"
@@ -56,7 +57,7 @@ class HostingSim(ScheduleSim):
         name_count: int = 300,
         interval_s: float = 320.0,
         ipv6_addresses: tuple[str, ...] = (),
-        usual_statuses: dict[str, int] | None = None,
+        memory: WebsiteMemory | None = None,
         **settings: object,
     ) -> None:
         servers = [
@@ -83,7 +84,7 @@ class HostingSim(ScheduleSim):
             monitor_list(*monitors),
             self._respond,
             accepts_connections=True,
-            usual_statuses=usual_statuses,
+            memory=memory,
         )
 
     def _respond(self, monitor: Monitor, now: float) -> TimedResult:

@@ -14,7 +14,8 @@ from dnslb.sources.prober.scheduling.request_budget import (
     QUIET_S,
     RequestBudget,
 )
-from dnslb.sources.prober.scheduling.turns import take_redirect_turn
+from dnslb.sources.prober.scheduling.turn_costs import take_redirect_turn
+from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.scorecard.limiters import LIMITERS, Ban, SlidingWindow, TokenBucket
 from tests.sources.prober.guarded_sim import HANG, GuardedSim
 from tests.sources.prober.hosting_sim import TURN_S, A, B
@@ -236,11 +237,11 @@ def test_website_that_has_always_returned_an_accepted_status_passes(status):
 
 @pytest.mark.parametrize("status", [403, 429])
 def test_rejection_does_not_pass_after_a_restart(status):
-    usual_statuses = {}
-    sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    memory = WebsiteMemory({}, {})
+    sim = GuardedSim(1, check=API, memory=memory)
     sim.status_by_host[A] = 404
     sim.started()
-    restarted_sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    restarted_sim = GuardedSim(1, check=API, memory=memory)
     restarted_sim.status_by_host[A] = status
     assert UP not in restarted_sim.run(300).ever_reported(sim.pages)
     assert restarted_sim.reported(sim.pages) == {DOWN}
@@ -253,12 +254,12 @@ def test_rejection_does_not_end_the_failure_of_a_website_that_has_never_worked(
     status, failure, is_restarted
 ):
     """The server was broken when it was added, or when this agent first started."""
-    usual_statuses = {}
-    sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    memory = WebsiteMemory({}, {})
+    sim = GuardedSim(1, check=API, memory=memory)
     sim.status_by_host = {A: failure, B: 404}
     assert sim.run(60).reported(sim.pages) == {DOWN}
     if is_restarted:
-        sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+        sim = GuardedSim(1, check=API, memory=memory)
     sim.status_by_host = {A: status, B: 404}
     assert UP not in sim.run(300).ever_reported(sim.pages)
     assert sim.reported(sim.pages) == {DOWN}
@@ -295,20 +296,20 @@ def test_server_that_starts_after_the_agent_may_always_return_429():
 
 
 def test_ban_that_detection_provokes_is_not_taken_for_the_detected_status():
-    usual_statuses = {}
-    detection = GuardedSim(1, check=None, usual_statuses=usual_statuses)
+    memory = WebsiteMemory({}, {})
+    detection = GuardedSim(1, check=None, memory=memory)
     detection.status_by_host = {A: 404, B: 404}
     detection.run(5)
-    sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    sim = GuardedSim(1, check=API, memory=memory)
     sim.status_by_host = {A: 403, B: 404}
     assert UP not in sim.run(100).ever_reported(sim.pages)
 
 
 def test_operator_can_have_a_lasting_403_learned():
-    usual_statuses = {}
-    sim = GuardedSim(1, usual_statuses=usual_statuses).started()
+    memory = WebsiteMemory({}, {})
+    sim = GuardedSim(1, memory=memory).started()
     sim.status_by_host = {A: 403, B: 403}
     assert {reason.status for reason in sim.run(60).reasons(sim.pages)} == {403}
-    learned_sim = GuardedSim(1, check=API, usual_statuses=usual_statuses)
+    learned_sim = GuardedSim(1, check=API, memory=memory)
     learned_sim.status_by_host = {A: 403, B: 403}
     assert learned_sim.run(3).reported(learned_sim.pages) == {UP}

@@ -34,7 +34,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
@@ -50,12 +50,22 @@ _CLOCK_MARGIN_S = 0.01
 """A check that is timed for the end of `PATIENCE_S` may start slightly early."""
 
 
-class StatusMemory(Protocol):
-    """The usual status code of each website, by `Website.key`."""
+T = TypeVar("T")
 
-    def get(self, key: str, default: int, /) -> int: ...
 
-    def __setitem__(self, key: str, status: int, /) -> None: ...
+class WebsiteValues(Protocol[T]):
+    """A value for each website, by `Website.key`."""
+
+    def get(self, key: str, /) -> T | None: ...
+
+    def __setitem__(self, key: str, value: T, /) -> None: ...
+
+
+class WebsiteMemory(NamedTuple):
+    """What outlasts a restart; see `dnslb.sources.prober.website_store`."""
+
+    usual_statuses: WebsiteValues[int]
+    working: WebsiteValues[bool]
 
 
 @dataclass(slots=True, eq=False)
@@ -64,7 +74,7 @@ class Website:
 
     key: str
     budget: RequestBudget
-    _usual_statuses: StatusMemory = field(repr=False)
+    _memory: WebsiteMemory = field(repr=False)
     on_all_addresses: Sequence[Website] = field(default=(), repr=False)
     """The same URL on each address, including this one."""
     rejected_since: float = math.inf
@@ -79,9 +89,18 @@ class Website:
         return self.rejected_since != math.inf
 
     @property
+    def has_worked(self) -> bool | None:
+        """Whether it has passed, and since then failed only with its server; None if not known."""
+        return self._memory.working.get(self.key)
+
+    @has_worked.setter
+    def has_worked(self, value: bool) -> None:
+        self._memory.working[self.key] = value
+
+    @property
     def _usual_status(self) -> int:
         """The latest status below 500 that was the website's own, or else `_NEVER_WORKED` or 0."""
-        return self._usual_statuses.get(self.key, 0)
+        return self._memory.usual_statuses.get(self.key) or 0
 
     def _is_usual(self, status: int) -> bool:
         websites = self.on_all_addresses if self._usual_status == _NEVER_WORKED else (self,)
@@ -113,7 +132,7 @@ class Website:
             self.budget.record_response()
         if result.healthy or 0 < status < HTTPStatus.INTERNAL_SERVER_ERROR:
             self.budget.admitted_at = now
-            self._usual_statuses[self.key] = status
+            self._memory.usual_statuses[self.key] = status
         if (
             self.is_rejected
             and status not in (0, self._rejected_status)
@@ -126,7 +145,7 @@ class Website:
     def record_failure(self) -> None:
         """Record a failure after the connection was accepted, so that no rejection can end it."""
         if not self._usual_status:
-            self._usual_statuses[self.key] = _NEVER_WORKED
+            self._memory.usual_statuses[self.key] = _NEVER_WORKED
 
     def record_rejection(self, result: CheckResult, now: float) -> None:
         status = self._rejected_status = result.http_status
@@ -172,7 +191,7 @@ class Website:
             if result.healthy:
                 return failed(f"status {status} instead of {self._usual_status}; {LIMITER_ADVICE}")
             if status == HTTPStatus.FORBIDDEN:
-                self._usual_statuses[self.key] = status
+                self._memory.usual_statuses[self.key] = status
             return result
         if not is_confirmed and result.healthy and not self._usual_status:
             self.record_response(result, now)

@@ -96,13 +96,14 @@ async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
     assert (received_report.via, received_report.sent_wall) == ("member a", None)
 
 
+@pytest.mark.parametrize("vote", [DOWN, UNKNOWN], ids=["passed before", "unchecked"])
 async def test_presumptions_do_not_count_towards_the_limit_on_messages(
-    autojump_clock: Clock,
+    autojump_clock: Clock, vote: int
 ) -> None:
     count = REPORT_MESSAGES_MAX + 2
     monitors = MonitorList(tuple(Monitor("tcp", "192.0.2.1", 1 + n) for n in range(count)))
     reasons = {**dict.fromkeys(range(count), PRESUMED_DOWN), **decode_reasons({count - 1: "bad"})}
-    report = make_report("a", bytes([DOWN] * count), monitors=monitors, reasons=reasons)
+    report = make_report("a", bytes([vote] * count), monitors=monitors, reasons=reasons)
     (received_report,) = await relay_report(report, monitors)
     assert (received_report.votes, received_report.reasons) == (report.votes, reasons)
 

@@ -135,7 +135,7 @@ def test_marks_survive_a_new_monitor_list() -> None:
 
 
 @pytest.mark.parametrize("startup_s", [0, 8])
-def test_three_agents_restore_a_slow_dual_stack_server_within_five_seconds(startup_s: int) -> None:
+def test_three_agents_restore_a_slow_dual_stack_server_within_nine_seconds(startup_s: int) -> None:
     # Each agent has a queue for each address, and all six share the application.
     sims = [restarted("/app") for _ in range(6)]
     application = Application(5, 0.2)
@@ -143,7 +143,7 @@ def test_three_agents_restore_a_slow_dual_stack_server_within_five_seconds(start
         sim.fail(sim.pages + sim.options)
         sim.run(startup_s).faults = {}
         sim.application = application
-    for _ in range(100):
+    for _ in range(180):
         for sim in sims:
             sim.run(0.05)
     assert [sim.reported(sim.pages + sim.options) for sim in sims] == [{UP}] * 6

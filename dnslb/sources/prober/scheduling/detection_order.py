@@ -1,16 +1,15 @@
-"""Decides when websites are ready for their first checks."""
+"""Decides when detection needs its http checks."""
 
 from __future__ import annotations
 
-import heapq
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from dnslb.model.balancers.auto_checks import detection_result, is_https_enough
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.votes.health import UNKNOWN, UP
-from dnslb.sources.prober.scheduling.probe import NEVER, Probe
+from dnslb.sources.prober.scheduling.probe import Probe
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET
 
 HTTP_DELAY_S = 10.0
@@ -27,39 +26,6 @@ _HTTPS_POLL_SHARE = 0.1
 If the https checks fall behind, thousands may be waiting.
 """
 
-Postponement = Callable[[Probe, float], float]
-"""Takes a page and the current time, and returns the earliest time for the page's first check."""
-
-
-class FirstChecks:
-    """Pages that have never been checked, in the order of the times planned for them."""
-
-    def __init__(self, postponement: Postponement) -> None:
-        self._postponement = postponement
-        self._heap: list[tuple[float, int, Probe]] = []
-        self._sequence = itertools.count()
-
-    def __iter__(self) -> Iterator[Probe]:
-        return (page for _, _, page in self._heap if page.awaits_first_check)
-
-    @property
-    def next_due_at(self) -> float:
-        while self._heap and not self._heap[0][2].awaits_first_check:
-            heapq.heappop(self._heap)
-        return self._heap[0][0] if self._heap else NEVER
-
-    def add(self, page: Probe, due_at: float) -> None:
-        heapq.heappush(self._heap, (due_at, next(self._sequence), page))
-
-    def pop_due(self, now: float) -> Probe | None:
-        while self.next_due_at <= now:
-            _, _, page = heapq.heappop(self._heap)
-            ready_at = self._postponement(page, now)
-            if ready_at <= now:
-                return page
-            self.add(page, ready_at)
-        return None
-
 
 class DetectionOrder:
     """Postpones detection's http checks, which are not needed if https works.
@@ -67,7 +33,7 @@ class DetectionOrder:
     ``is_server_failing`` returns whether a check is unlikely to pass, to judge by its server.
     """
 
-    def __init__(self, is_server_failing: Callable[[Probe], bool]) -> None:
+    def __init__(self, is_server_failing: Callable[[Probe, float], bool]) -> None:
         self._is_server_failing = is_server_failing
         # For each of detection's checks, those of its name on all servers.
         self._detections: dict[Probe, _Detection] = {}
@@ -94,12 +60,13 @@ class DetectionOrder:
         return [http for http in detection.http_probes if http.awaits_first_check]
 
     def ready_at(self, probe: Probe, now: float) -> float:
-        """Return the earliest time for a first check. Implements `Postponement`."""
+        """Return the earliest time for a first check."""
         if not probe.is_http_candidate:
             return now
         detection = self._detections[probe]
         unproven = [https for https in detection.https_probes if https.vote.value == UNKNOWN]
-        if any(map(self._is_server_failing, unproven)) or not detection.may_do_without_http:
+        is_failing = any(self._is_server_failing(https, now) for https in unproven)
+        if is_failing or not detection.may_do_without_http:
             return now
         if unproven:
             poll_s = _HTTPS_POLL_SHARE * (now - probe.vote.checked_at)

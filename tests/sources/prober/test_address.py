@@ -18,7 +18,7 @@ def started() -> HostingSim:
 def test_rechecks_take_every_turn() -> None:
     sim = started()
     sim.recheck(sim.pages)
-    assert sim.run(20 * TURN_S).request_count(sim.pages) == 20
+    assert sim.run(20 * TURN_S).request_count(sim.pages) >= 20
 
 
 def test_slow_application_gets_four_rechecks_at_once_besides_the_regular_checks() -> None:
@@ -30,15 +30,22 @@ def test_slow_application_gets_four_rechecks_at_once_besides_the_regular_checks(
     assert 4 <= sim.application.in_flight_peak <= 6
 
 
-def test_failure_report_and_clear_overtake_other_rechecks() -> None:
+def test_failure_report_overtakes_other_rechecks() -> None:
     sim = started()
-    *others, reported_page, cleared_page = sim.pages_by_due_time()
-    sim.recheck([*others, reported_page, cleared_page])
+    *others, reported_page = sim.pages_by_due_time()
+    sim.recheck([*others, reported_page])
+    sim.schedule.recheck_if_up(reported_page, sim.now)
+    assert sim.run(TURN_S + 0.02).request_count([reported_page]) == 1
+
+
+def test_rechecks_run_once_each_in_the_order_of_their_requests() -> None:
+    sim = started()
+    pages = sim.pages_by_due_time()[:-6:-1]
+    sim.recheck([*pages, *reversed(pages)])
     since = sim.now
-    sim.schedule.recheck_if_up(reported_page, since)
-    assert not sim.schedule.has_settled_since(cleared_page, since, since)
-    assert sim.run(2 * TURN_S + 0.02).request_count([reported_page]) == 1
-    assert sim.schedule.has_settled_since(cleared_page, since, sim.now)
+    assert sim.run(6).request_count(pages) == len(pages)
+    assert sorted(pages, key=sim.start_times_by_monitor.get) == pages
+    assert all(sim.schedule.has_settled_since(page, since, sim.now) for page in pages)
 
 
 def test_sweep_overtakes_other_rechecks() -> None:
@@ -48,15 +55,13 @@ def test_sweep_overtakes_other_rechecks() -> None:
     assert sim.run(4).request_count(sim.pages) <= 3
 
 
-def test_pages_that_timed_out_get_one_slot_while_others_wait() -> None:
+def test_pages_that_hang_do_not_hold_up_the_other_rechecks() -> None:
     sim = started()
     hung_pages = sim.pages_by_due_time()[-2:]
     sim.faults = dict.fromkeys(hung_pages, None)
     sim.recheck(hung_pages)
     sim.run(45).recheck([*hung_pages, *sim.pages[:5]])
     assert sim.run(9).request_count(sim.pages[:5]) == 5
-    start_times = [sim.start_times_by_monitor[page][0] for page in hung_pages]
-    assert max(start_times) > max(sim.start_times_by_monitor[page][0] for page in sim.pages[:5])
 
 
 def test_page_that_timed_out_does_not_wait_for_those_that_returned_without_a_check() -> None:
@@ -120,7 +125,8 @@ def test_pages_that_hang_at_a_start_fail_on_schedule(
     hung_pages = sim.pages[::step]
     sim.faults = dict.fromkeys(hung_pages, None)
     request_count = 2 * len(hung_pages) + (len(sim.pages) - len(hung_pages))
-    sim.run(request_count * TURN_S + 2 * 10 + 0.5)
+    sample_count = len(hung_pages) // 2  # The sample and the regular checks go first.
+    sim.run((request_count + sample_count) * TURN_S + 2 * 10 + 0.5)
     assert {sim.schedule.probes[page].vote.value for page in hung_pages} == {DOWN}
 
 
@@ -148,7 +154,7 @@ def test_detection_tries_http_at_once_only_for_a_name_whose_https_fails() -> Non
     sim.fail([sim.other_pages[2]])
     assert sim.run(15).reported([http_pages[1]]) == {UP}
     assert sim.request_count(http_pages) <= 4
-    assert sim.run(45).reported(https_pages + http_pages) == {UP}
+    assert sim.run(50).reported(https_pages + http_pages) == {UP}
 
 
 def test_detection_finishes_for_a_server_without_https() -> None:

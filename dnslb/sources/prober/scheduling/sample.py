@@ -1,0 +1,403 @@
+"""Judges a server that hosts many websites by a few of them, and lets the others follow.
+
+A `Sample` covers the website checks of one port. OPTIONS checks have their own, because a cache may
+serve the websites while the application is down. `docs/internals/checks.md` has the states.
+
+The server goes *down* when its port does, or when `OUTAGE_COUNT` of the last `SAMPLE_COUNT`
+websites that were expected to work have failed. It is *up* again when `SAMPLE_COUNT` websites pass
+in a row. Static websites may never have failed, so a website that did fail has to begin that run.
+
+A website follows the latest change until it has a result of its own from after it:
+
+- If the port refuses connections, the website is down.
+- If another server passes the websites that failed here, it is *presumed* down. Otherwise their
+  database may be at fault, and a withdrawal would help nobody. The controller decides whether a
+  presumption counts for a name (`dnslb.decide.selection.presumptions`).
+- When the server is up again, so is every website that worked before the failure.
+
+A website that fails by itself is *broken*. It counts once, and follows no recovery.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, deque
+from collections.abc import Container, Iterable, Sequence
+from itertools import islice
+
+from dnslb.model.balancers.auto_checks import CONTRAST_COUNT, OUTAGE_COUNT, PAGE_S, SAMPLE_COUNT
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.sources.prober.result import REFUSED
+from dnslb.sources.prober.scheduling.probe import IN_FLIGHT, NEVER, NEW_FAILURE_S, Lane, Probe
+from dnslb.sources.prober.scheduling.server_load import EXTRA_CHECKS_MAX, ServerLoad
+from dnslb.sources.prober.scheduling.vote import FAILING_STATES, TRANSITIONS, VoteState
+
+SETTLING_PASS_COUNT = 3
+"""After a failure, the sample takes every turn until this many websites have passed in a row."""
+GAP_S_MAX = 2.0
+"""The longest pause between two checks of the sample, unless the intervals ask for a longer one."""
+RETRY_S = 1.0
+"""The time between retries of the failed websites, unless other checks keep failing meanwhile."""
+_CONTRASTED_FAILURES_MAX = 100
+"""More than a sample, because the checks of the other servers may lag behind."""
+_RECHECKS_PER_RECOVERY = 2
+"""A broken website that recovers has this many others checked, which may share its cause."""
+
+
+class Sample:
+    """The health of one server's websites, and the checks that are needed to know it.
+
+    ``queue`` has the checks that other work is waiting for, which the sample then prefers.
+    """
+
+    def __init__(self, queue: Container[Probe]) -> None:
+        self._queue = queue
+        self.is_down = False
+        self.is_port_down = False
+        self.load = ServerLoad()
+        self.backlog = Lane()
+        """The websites that have no result since the latest change, or none at all."""
+        self._websites: Sequence[Probe] = ()
+        self._gap_s = NEVER
+        self._changed_at = -NEVER
+        self._is_refusing = False
+
+        # The latest results of websites that were expected to work: the website if it failed.
+        self._results: deque[Probe | None] = deque(maxlen=SAMPLE_COUNT)
+        self._passes_in_a_row = SETTLING_PASS_COUNT
+        self._sampled_at = NEVER
+
+        # The websites that have failed with the server, or so recently that they may have.
+        self._failed = Lane()
+        self._retry: Probe | None = None
+        self._retried_at = -NEVER
+        # When the latest check began that any website failed, and the latest that one passed.
+        self._failed_at = -NEVER
+        self._passed_at = -NEVER
+        # The run of passes that may end the failure.
+        self._recovered: set[Probe] = set()
+        # When the latest check began that a failed website passed. Its end would prove less,
+        # because a server that stops gracefully still responds after it has closed its port.
+        self._worked_at = -NEVER
+        # The other servers for which the websites here have been presumed down.
+        self._working_hosts: set[str] = set()
+
+    def set_websites(self, websites: Sequence[Probe]) -> None:
+        self._websites = websites
+        current = set(websites)
+        for lane in (self.backlog, self._failed):
+            for website in [website for website in lane if website not in current]:
+                del lane[website]
+        self._working_hosts.clear()  # The new websites have yet to follow.
+        checks_per_s = sum(1 / website.monitor.interval_s for website in websites)
+        self._gap_s = GAP_S_MAX if checks_per_s * GAP_S_MAX >= 1 else NEVER
+
+    def has_failed_with_server(self, website: Probe) -> bool:
+        """Return whether the sample is retrying a website that is down."""
+        return website in self._failed
+
+    # ------------------------------------------------------------------------ the next check
+
+    def record_start(self, website: Probe, now: float) -> None:
+        self.backlog.pop(website, None)
+        self.load.record_start(website)
+        if self._is_expected_to_work(website, website.vote.value):
+            self._sampled_at = now
+
+    def urgent_check(self, now: float, stalled_s: float, *, may_be_limited: bool) -> Probe | None:
+        """Return the website that should get the address's next turn, if a question is open."""
+        if self.is_port_down:
+            return None
+        extra_count = self.load.extra_count
+        if extra_count < EXTRA_CHECKS_MAX and (website := self._next_for_recovery(now)):
+            return website
+        if extra_count >= SAMPLE_COUNT:
+            return None
+        if self._passes_in_a_row < SETTLING_PASS_COUNT:
+            return self._pick(self._expected_to_work(), now)
+        overdue = self.load.overdue_checks(now, stalled_s)
+        if any(self._is_expected_to_work(website, website.vote.value) for website in overdue):
+            # Only a website that is up gets a second check, which confirms a hang sooner.
+            websites = self._expected_to_work()
+            passing = [w for w in websites if w.vote.value == UP and len(overdue) > 1]
+            return self._pick(passing or websites, now)
+        if now < self._sampled_at + self._gap_s:
+            return None
+        self._sampled_at = now
+        rested = [w for w in self._expected_to_work() if w.check.started_at < now - PAGE_S]
+        return None if may_be_limited else self._pick(rested, now)
+
+    def spare_check(self, now: float) -> Probe | None:
+        """Return a failed website to retry with a turn that nothing else needs."""
+        if now < self._retry_at or self.load.has_checks_in_flight:
+            return None
+        return self._next_retry(now)
+
+    def next_check_at(self) -> float:
+        """Return when the sample may need a check, if no result arrives before."""
+        return NEVER if self.is_port_down else min(self._sampled_at + self._gap_s, self._retry_at)
+
+    @property
+    def _retry_at(self) -> float:
+        if self.is_port_down or not self._failed:
+            return NEVER
+        return max(self._retried_at, self._failed_at) + RETRY_S
+
+    def _expected_to_work(self) -> list[Probe]:
+        available = filter(_is_available, self._websites)
+        return [w for w in available if self._is_expected_to_work(w, w.vote.value)]
+
+    def _pick(self, websites: Sequence[Probe], now: float) -> Probe | None:
+        """Return a website whose check is waiting anyway, or else the least recently checked."""
+        waiting = [w for w in websites if w.is_due(now) or w in self._queue]
+        return min(waiting or websites, key=_check_order, default=None)
+
+    def _next_for_recovery(self, now: float) -> Probe | None:
+        if self._recovered:
+            websites = [w for w in self._failed if w not in self._recovered and _is_available(w)]
+            if not websites and self.is_down:
+                websites = [w for w in self._following_websites() if _is_available(w)]
+            if self.is_down and len(self._recovered) + self.load.extra_count >= SAMPLE_COUNT:
+                return None
+            return min(websites, key=_check_order, default=None)
+        is_retry_due = self._passed_at > self._failed_at and now >= self._retried_at + RETRY_S
+        return self._next_retry(now) if is_retry_due else None
+
+    def _next_retry(self, now: float) -> Probe | None:
+        if not self._failed:
+            return None
+        self._retried_at = now
+        if self._retry is None or self._retry.state not in IN_FLIGHT:
+            self._retry = min(filter(_is_available, self._failed), key=_check_order, default=None)
+            return self._retry
+        return None  # The previous one still hangs.
+
+    def _is_expected_to_work(self, website: Probe, vote_value: int) -> bool:
+        if self.is_down:
+            return vote_value == UP and website.vote.passed_at >= self._changed_at
+        return vote_value == UP or (vote_value == UNKNOWN and _has_worked(website) is not False)
+
+    def _following_websites(self) -> Iterable[Probe]:
+        """Yield the websites that are not down, and have no result since the latest change."""
+        for website in self._websites:
+            if website.vote.value != DOWN and website.result_started_at < self._changed_at:
+                yield website
+
+    # ------------------------------------------------------------------------------ results
+
+    def record_port(self, port: Probe, now: float, *, is_port_down: bool) -> list[Probe]:
+        """Act on a port check's result, and return the websites whose vote that has changed."""
+        if is_port_down and not self.is_port_down:
+            for website in [w for w in self._failed if w.vote.changed_at < self._passed_at]:
+                if not self.is_down:
+                    self._mark_broken(website)  # The server still worked after that failure.
+            self._change(now, is_down=True)
+            for website in [website for website in self.backlog if website.has_result]:
+                del self.backlog[website]
+        elif self.is_port_down and not is_port_down:
+            self._fill_backlog(self._websites)
+        self.is_port_down = is_port_down
+
+        was_refusing = self._is_refusing
+        self._is_refusing = port.vote.state == "down" and port.vote.reason == REFUSED
+        if was_refusing or not self._is_refusing:
+            return []
+        refused = [w for w in self._websites if w.vote.value != DOWN and _has_worked(w)]
+        for website in refused:
+            website.vote.adopt_failure(REFUSED, now)
+            self._failed[website] = None
+            self.backlog.pop(website, None)
+        return refused
+
+    def record_result(
+        self, website: Probe, old_state: VoteState, now: float, *, has_passed: bool
+    ) -> list[Probe]:
+        """Act on a conclusive result, and return the websites whose vote that has changed."""
+        self.load.record_result(website, has_passed=has_passed)
+        if website.vote.value == UP and has_passed:
+            _remember(website, has_worked=True)
+        if not has_passed:
+            self._failed_at = max(self._failed_at, website.check.started_at)
+            self._record_failure(website, TRANSITIONS[old_state].vote, now)
+        elif not self.is_port_down:
+            self._passed_at = max(self._passed_at, website.check.started_at)
+            self._record_pass(website, old_state, now)
+        if website.vote.value == UP:
+            self._failed.pop(website, None)
+
+        if self.is_port_down:
+            return []
+        if not self.is_down:
+            self._give_up_on_broken_websites(now)
+            return []
+        if not self._recovered:
+            return self.presume_failures(now)
+        has_more = bool(self._failed) or any(self._following_websites())
+        return [] if has_more and len(self._recovered) < SAMPLE_COUNT else self._go_up(now)
+
+    def _record_failure(self, website: Probe, old_value: int, now: float) -> None:
+        if website.vote.value != DOWN:
+            return  # Only a confirmed failure counts.
+        is_left_over = website.check.started_at < self._worked_at
+        if old_value == DOWN:
+            if website in self._failed and self._recovered and not is_left_over:
+                self._mark_broken(website)
+                self._recovered.clear()
+            return
+        was_expected = self._is_expected_to_work(website, old_value) and not is_left_over
+        if not _may_have_failed_with_server(website):
+            _remember(website, has_worked=False)
+            if was_expected:
+                self._results.append(None)
+            return
+        self._failed[website] = None
+        if not is_left_over:
+            self._recovered.clear()
+        if was_expected and not self.is_port_down:
+            self._count_failure(website, now)
+
+    def _count_failure(self, website: Probe, now: float) -> None:
+        self._passes_in_a_row = 0
+        # A check that a failure elsewhere has prompted is no random pick, and would make a few
+        # broken websites look like most. It counts only if it continues the sample's own failures.
+        if not website.was_prompted or (self._results and self._results[-1] is not None):
+            self._results.append(website)
+        if len(self._results) - self._results.count(None) >= OUTAGE_COUNT:
+            self._change(now, is_down=True)
+            self._fill_backlog(self._following_websites())
+
+    def _record_pass(self, website: Probe, old_state: VoteState, now: float) -> None:
+        if website in self._failed:
+            self._worked_at = max(self._worked_at, website.check.started_at)
+            self._results.clear()
+            self._passes_in_a_row = SETTLING_PASS_COUNT
+            if self._recovered and _follows_recovery(website):
+                website.adopt_recovery(now)  # The passes before it are its confirmation.
+            self._recovered.add(website)
+        elif TRANSITIONS[old_state].vote == DOWN:
+            if website.vote.value == UP:
+                self._recheck_broken_websites(_RECHECKS_PER_RECOVERY)
+        else:
+            self._passes_in_a_row += 1
+            if old_state in FAILING_STATES:
+                self._results.clear()  # A server that passes a retry is unstable, not down.
+            else:
+                self._results.append(None)
+            if self.is_down and (self._recovered or not self._failed):
+                self._recovered.add(website)
+
+    def _give_up_on_broken_websites(self, now: float) -> None:
+        """Stop retrying the websites whose failure has turned out not to be their server's."""
+        for website in list(self._failed):
+            if website not in self._results and now >= website.vote.changed_at + NEW_FAILURE_S:
+                self._mark_broken(website)
+        if not self._failed:
+            self._recovered.clear()
+
+    def _mark_broken(self, website: Probe) -> None:
+        del self._failed[website]
+        _remember(website, has_worked=False)
+
+    # -------------------------------------------------------------------- changes of health
+
+    def _change(self, now: float, *, is_down: bool) -> None:
+        self.is_down = is_down
+        self._changed_at = now
+        self._results.clear()
+        self._passes_in_a_row = SETTLING_PASS_COUNT
+        self._recovered.clear()
+        self._working_hosts.clear()
+
+    def presume_failures(self, now: float) -> list[Probe]:
+        """Presume the websites down for which another server has turned out to work."""
+        if not self.is_down or self.is_port_down or self._recovered:
+            return []
+        pass_counts = Counter(
+            sibling.monitor.host
+            for website in islice(reversed(self._failed), _CONTRASTED_FAILURES_MAX)
+            for sibling in website.siblings
+            if sibling.vote.state == "up" and sibling.vote.passed_at >= website.vote.changed_at
+        )
+        new_hosts = {host for host, count in pass_counts.items() if count >= CONTRAST_COUNT}
+        new_hosts -= self._working_hosts
+        if not new_hosts:
+            return []
+        self._working_hosts |= new_hosts
+        presumed = [
+            website
+            for website in self._websites
+            if _may_be_presumed_down(website, self._changed_at)
+            if any(s.monitor.host in new_hosts and not s.vote.is_out for s in website.siblings)
+        ]
+        for website in presumed:
+            website.vote.presume_failure(now)
+        return presumed
+
+    def _go_up(self, now: float) -> list[Probe]:
+        following = [*self._failed, *self._following_websites()]
+        presumed = [website for website in self._websites if website.vote.is_presumed_down]
+        for website in presumed:
+            website.vote.end_presumption(now)
+        restored = [w for w in following if w.vote.value != UP and _follows_recovery(w)]
+        for website in restored:
+            website.adopt_recovery(now)
+        self._failed.clear()
+        self._change(now, is_down=False)
+        self._fill_backlog(website for website in self._websites if website.vote.is_unverified)
+        self._recheck_broken_websites(len(self._websites))
+        return [*presumed, *restored]
+
+    def _fill_backlog(self, websites: Iterable[Probe]) -> None:
+        # The scheduler adds a first check when that is due, which detection may postpone.
+        due = (w for w in websites if not (w.awaits_first_check and w.is_http_candidate))
+        self.backlog.update(dict.fromkeys(sorted(due, key=_check_order)))
+
+    def _recheck_broken_websites(self, count_max: int) -> None:
+        """Put the websites that are down at the head of the backlog."""
+        down = (w for w in self._websites if w.vote.value == DOWN and w not in self._failed)
+        for website in reversed(heapq.nsmallest(count_max, down, key=_check_order)):
+            self.backlog[website] = None
+            self.backlog.move_to_end(website, last=False)
+
+
+def _check_order(website: Probe) -> tuple[float, float]:
+    """Return a sort key for the oldest check first. Regular checks begin with the low phases."""
+    return website.check.started_at, -website.phase
+
+
+def _is_available(website: Probe) -> bool:
+    """Return whether a check could start now, and is not already planned for another reason."""
+    is_rejected = website.website is not None and website.website.is_rejected
+    return website.state == "idle" and not (website.is_confirming or is_rejected)
+
+
+def _has_worked(website: Probe) -> bool | None:
+    return None if website.website is None else website.website.has_worked
+
+
+def _remember(website: Probe, *, has_worked: bool) -> None:
+    if website.website is not None:
+        website.website.has_worked = has_worked
+
+
+def _may_have_failed_with_server(website: Probe) -> bool:
+    """Return False for a new website's 404, for example, which may only not be set up yet."""
+    if (has_worked := _has_worked(website)) is not None:
+        return has_worked
+    reason = website.vote.reason
+    return reason is not None and (reason.kind in ("timeout", "refused") or reason.status >= 500)
+
+
+def _may_be_presumed_down(website: Probe, changed_at: float) -> bool:
+    vote = website.vote
+    if vote.value == UP:
+        return vote.passed_at < changed_at and not vote.is_presumed_down
+    is_unchecked = vote.value == UNKNOWN and website.is_infrequent and not website.has_result
+    return is_unchecked and not vote.is_presumed_down
+
+
+def _follows_recovery(website: Probe) -> bool:
+    """Return whether a website returns without a check. A short interval or `rise` prevents it."""
+    has_defaults = website.is_infrequent and website.monitor.rise <= Monitor.rise
+    return has_defaults and bool(_has_worked(website))

@@ -1,0 +1,66 @@
+"""Remembers across restarts what the prober has learned about each website.
+
+- ``STATE-DIR/usual-statuses.json`` has the status code that it usually returns. Without that, a
+  limiter's 429 or 403 after a restart would look like that of a website that has always returned
+  it, and a failed server would return to DNS; see `scheduling.websites`.
+- ``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
+  does it return with that server; see `scheduling.sample`.
+
+Both are stored by URL, so they also carry over from the detection to the detected check.
+"""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from dnslb.sources.prober.state_file import StateFile
+
+STATUSES_FILE_NAME = "usual-statuses.json"
+WORKING_FILE_NAME = "working-websites.json"
+WEBSITES_MAX = 100_000
+"""How many websites are remembered. Beyond that, the oldest entries are dropped."""
+_FILE_BYTES_MAX = 1000 * WEBSITES_MAX
+_SAVE_DELAY_S = 5.0
+"""The minimum time between writes, so that the first checks of many websites share one."""
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+class WebsiteStore(Generic[T]):
+    """A `WebsiteValues` that is stored at ``path``, if given.
+
+    A website stays when its check is removed, because the monitor list is incomplete after a start,
+    until discovery has run. ``consequence`` is logged with a problem of the file.
+    """
+
+    def __init__(self, path: Path | None, content: type[dict[str, T]], consequence: str) -> None:
+        self._file = StateFile[dict[str, T]](path, log, consequence)
+        self._values = self._file.read(content, _FILE_BYTES_MAX) or {}
+
+    def get(self, key: str) -> T | None:
+        return self._values.get(key)
+
+    def __setitem__(self, key: str, value: T) -> None:
+        if self._values.get(key) != value:
+            self._values[key] = value
+            if len(self._values) > WEBSITES_MAX:
+                del self._values[next(iter(self._values))]
+            self._file.note_change()
+
+    async def run(self) -> None:
+        """Store the changes until cancelled."""
+        await self._file.run(lambda: self._values, _SAVE_DELAY_S)
+
+
+def open_usual_statuses(directory: Path | None) -> WebsiteStore[int]:
+    consequence = "a server that rejects the checks when dnslb starts may pass as healthy"
+    return WebsiteStore(directory and directory / STATUSES_FILE_NAME, dict[str, int], consequence)
+
+
+def open_working_websites(directory: Path | None) -> WebsiteStore[bool]:
+    consequence = "after a restart, a server that recovers returns to its names one by one"
+    return WebsiteStore(directory and directory / WORKING_FILE_NAME, dict[str, bool], consequence)
