@@ -14,8 +14,8 @@ first, second, fourth, eighth and so on are therefore repeated. The others need 
 step, which one admitted request settles for all that were rejected before it.
 
 If the address has rejected several requests and admitted none, an earlier command may have caused a
-ban. That ban is *presumed*, and the repeat follows `QUIET_S`. A 403 that outlasts this is the
-websites' own.
+ban. That ban is *presumed*, and the repeat follows `QUIET_S`. `limiter_rules.py` says which
+status is then the websites' own.
 """
 
 from __future__ import annotations
@@ -32,9 +32,13 @@ import trio
 from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.web.http import Pace, unpaced
-from dnslb.sources.prober.scheduling.request_budget import PAUSE_S, QUIET_AFTER_COUNT, QUIET_S
-
-REJECTION_STATUSES = (403, 429, 503)
+from dnslb.sources.prober.limiter_rules import (
+    PAUSE_S,
+    QUIET_AFTER_COUNT,
+    QUIET_S,
+    REJECTION_STATUSES,
+    is_own_status,
+)
 
 T = TypeVar("T")
 
@@ -73,7 +77,7 @@ class _Address:
     def rejects_everything(self, status: int) -> bool:
         """Return whether a ban may have begun before the first request. None returns 503."""
         is_repeated = self.rejection_counts[status] >= QUIET_AFTER_COUNT
-        is_ban_status = status != HTTPStatus.SERVICE_UNAVAILABLE
+        is_ban_status = not is_own_status(status, after_pause_s=PAUSE_S)
         return is_repeated and is_ban_status and self.admitted_request is None
 
     def confirm_limiter(self, status: int) -> None:
@@ -179,7 +183,7 @@ class OneOffBudget:
             address.is_ban_presumed = True
         response = await self._wait_out_ban(address, request, rejection)
         has_outlasted_quiet = self._has_time(address) and address.is_ban_presumed
-        if has_outlasted_quiet and address.limiter_status == HTTPStatus.FORBIDDEN:
+        if has_outlasted_quiet and is_own_status(address.limiter_status, after_pause_s=QUIET_S):
             address.limiter_status = 0
             address.is_ban_presumed = False
         return response

@@ -125,7 +125,7 @@ def test_pages_that_hang_at_a_start_fail_on_schedule(
     hung_pages = sim.pages[::step]
     sim.faults = dict.fromkeys(hung_pages, None)
     request_count = 2 * len(hung_pages) + (len(sim.pages) - len(hung_pages))
-    sample_count = len(hung_pages) // 2  # The sample and the regular checks go first.
+    sample_count = len(hung_pages) // 4  # The sample retries some of the failed websites.
     sim.run((request_count + sample_count) * TURN_S + 2 * 10 + 0.5)
     assert {sim.schedule.probes[page].vote.value for page in hung_pages} == {DOWN}
 

@@ -11,9 +11,9 @@ from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.checks.web.http import HttpSuccess
+from dnslb.sources.prober.limiter_rules import QUIET_S
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, RETRY_RESULT, CheckResult
-from dnslb.sources.prober.scheduling.request_budget import QUIET_S
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, HostingSim
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 

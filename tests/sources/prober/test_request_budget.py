@@ -6,12 +6,11 @@ import pytest
 
 from dnslb.model.balancers.auto_checks import AutoCheck
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S
 from dnslb.sources.prober.result import REFUSED, CheckResult
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.request_budget import (
     LIMITED_S,
-    PATIENCE_S,
-    QUIET_S,
     RequestBudget,
 )
 from dnslb.sources.prober.scheduling.turn_costs import take_redirect_turn
@@ -178,15 +177,90 @@ def test_503_after_a_pause_counts_at_once():
     assert sim.run(1).reported(sim.pages) == {DOWN}
 
 
+@pytest.mark.parametrize("name_count", [1, 8, 60])
+def test_503_behind_a_redirect_is_not_taken_for_a_limiter(name_count):
+    sim = GuardedSim(name_count, redirects=True).started().run(30)
+    sim.status_by_host[A] = 503
+    assert sim.run(25).reported(sim.pages) == {DOWN}
+    assert not sim.schedule.probes[sim.pages[0]].website.budget.limiter_status(sim.now)
+
+
+@pytest.mark.parametrize("name_count", [1, 10, 12])
+@pytest.mark.parametrize(("requests_per_s", "burst"), [(1, 0), (2, 0), (1, 5)])
+def test_limit_that_rejects_redirects_neither_causes_nor_prolongs_a_failure(
+    requests_per_s, burst, name_count
+):
+    sim = GuardedSim(name_count, redirects=True)
+    sim.limiters[A] = TokenBucket(503, requests_per_s, burst)
+    assert DOWN not in sim.run(LIMITED_S + 100).ever_reported(sim.pages)
+    assert sim.schedule.counts.failed < 0.02 * sim.request_count(sim.pages) + 3
+    sim.status_by_host[A] = 502
+    assert sim.run(45).reported(sim.pages) == {DOWN}
+    sim.status_by_host[A] = 200
+    assert sim.run(90).reported(sim.pages) == {UP}
+
+
 @pytest.mark.parametrize("name_count", [1, 8])
-def test_403_on_all_servers_fails_after_the_patience_each_time(name_count):
+def test_403_on_all_servers_fails_after_the_quiet_period_each_time(name_count):
     sim = GuardedSim(name_count).started()
     for _ in range(2):
         sim.status_by_host = {A: 403, B: 403}
-        assert sim.run(PATIENCE_S - 1).reported(sim.pages) == {UP}
-        assert sim.run(17).reported(sim.pages + sim.other_pages) == {DOWN}
+        assert sim.run(QUIET_S).reported(sim.pages) == {UP}
+        assert sim.run(18).reported(sim.pages + sim.other_pages) == {DOWN}
         sim.status_by_host = {A: 200, B: 200}
-        assert sim.run(40).reported(sim.pages + sim.other_pages) == {UP}
+        assert sim.run(60).reported(sim.pages + sim.other_pages) == {UP}
+
+
+def test_403_fails_as_soon_as_it_has_outlasted_the_quiet_period():
+    sim = GuardedSim(1).started().run(5)
+    sim.status_by_host[A] = 403
+    sim.recheck(sim.pages)
+    assert sim.run(PATIENCE_S - 3).reported(sim.pages) == {DOWN}
+    assert sim.longest_pause_s() > QUIET_S
+
+
+def failover_s(sim, status):
+    """Return the time from server A's first response with ``status`` until all names are down."""
+    sim.forget_history()
+    sim.status_by_host[A] = status
+    ends_at = sim.now + 120
+    while sim.reported(sim.pages) != {DOWN} and sim.now < ends_at:
+        sim.run(0.5)
+    return sim.now - sim.request_times[0]
+
+
+@pytest.mark.parametrize("status", [403, 429, 502, 503])
+@pytest.mark.parametrize("name_count", [1, 3, 8, 12])
+@pytest.mark.parametrize(
+    ("maintenance_statuses", "calm_s"), [([403], 10), ([403], 60), ([429], 30), ([429] * 3, 60)]
+)
+def test_maintenance_that_looked_like_a_limiter_does_not_block_a_failover(
+    maintenance_statuses, calm_s, name_count, status
+):
+    usual_s = failover_s(GuardedSim(name_count).started(), 502)
+    sim = GuardedSim(name_count).started()
+    for maintenance_status in maintenance_statuses:
+        sim.status_by_host = {A: maintenance_status, B: maintenance_status}
+        sim.run(12).status_by_host = {A: 200, B: 200}
+        sim.run(calm_s)
+    assert DOWN not in sim.ever_reported(sim.pages)
+    assert failover_s(sim, status) <= usual_s + 45
+    assert sim.reported(sim.other_pages) == {UP}
+
+
+@pytest.mark.parametrize("hosts", [[A], [A, B]], ids=["one", "both"])
+@pytest.mark.parametrize("requests_max", [50, 60])
+def test_checks_do_not_keep_a_window_of_a_minute_closed(requests_max, hosts):
+    sim = GuardedSim(60)
+    sim.limiters = {host: SlidingWindow(429, requests_max, window_s=60) for host in hosts}
+    assert sim.run(300).reported(sim.pages + sim.other_pages) == {UP}
+
+
+def test_429_of_many_websites_on_all_servers_fails_none():
+    """The other server's older passes do not show that it works."""
+    sim = GuardedSim(60).started()
+    sim.status_by_host = {A: 429, B: 429}
+    assert DOWN not in sim.run(300).ever_reported(sim.pages + sim.other_pages)
 
 
 @pytest.mark.parametrize("status", [403, 429])

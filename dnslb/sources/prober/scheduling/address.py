@@ -48,6 +48,7 @@ class Address:
         self._regular = Lane()
         self.queue = Lane()
         self._was_last_prompted = False
+        self._was_last_regular = False
         self._was_last_routine = True
         self._routine_turn_count = 0
         self._yield_until = -NEVER
@@ -151,7 +152,10 @@ class Address:
         """Return the check that gets this turn, if any. The caller starts or queues it."""
         probe = self._next_urgent_check(now, stalled_s)
         self._was_last_routine = probe is None
+        if probe is None and self._was_last_regular:
+            probe = self._next_first_check(now, stalled_s)
         probe = probe or _first_idle(self._regular) or self._next_routine_check(now, stalled_s)
+        self._was_last_regular = probe is not None and probe in self._regular and probe.has_result
         self._was_last_prompted = probe in self._prompted
         self.released = probe
         if probe is None or not (self.samples or sum(map(len, self._lanes)) > 1):
@@ -172,6 +176,19 @@ class Address:
                     probe.take_slot_early(now)
                 return probe
         return None if self._regular else prompted
+
+    def _next_first_check(self, now: float, stalled_s: float) -> Probe | None:
+        """Return a first check, which counts as a turn of the sample like a regular one."""
+        for sample in self.samples:
+            probe = self._first_with_open_port(sample.backlog)
+            if (
+                probe
+                and probe.awaits_first_check
+                and self._may_add_load(probe, sample, now, stalled_s)
+            ):
+                sample.load.add_extra_check(probe)
+                return probe
+        return None
 
     def _next_routine_check(self, now: float, stalled_s: float) -> Probe | None:
         lanes = [self.queue, *(sample.backlog for sample in self.samples)]

@@ -252,6 +252,7 @@ class Sample:
                 self._results.append(None)
             return
         self._failed[website] = None
+        self.backlog.pop(website, None)
         if not is_left_over:
             self._recovered.clear()
         if was_expected and not self.is_port_down:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from http import HTTPStatus
 
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import DOWN
+from dnslb.sources.prober.limiter_rules import PAUSE_S
 from dnslb.sources.prober.result import REFUSED, CheckResult
 from dnslb.sources.prober.scheduling.probe import Probe
 from dnslb.sources.prober.scheduling.request_budget import (
-    PAUSE_S,
     RECOVERY_GAP_S,
     REFUSED_GAP_S,
     RequestBudget,
@@ -39,15 +40,28 @@ def take_first_turn(probe: Probe, website: Website, now: float) -> None:
 
 
 def take_redirect_turn(probe: Probe, website: Website, now: float) -> float:
-    """Reserve the turn for a redirect, ahead of the waiting checks, and return its time."""
+    """Reserve the turn for a redirect, ahead of the waiting checks, and return its time.
+
+    A 503 to that request is a failure. A limit without a burst would cause one in every check, so
+    the check that confirms it pauses first, and a pass then confirms the limiter.
+    """
     budget = website.budget
     budget.admitted_at = now
-    if website.is_rejected:
-        budget.pause(now)
-    turn_at = budget.take_turn(now, is_first_check=not probe.has_result)
-    probe.is_hurried = turn_at < now + PAUSE_S
+    probe.is_hurried = False
     probe.request_count += 1
-    return turn_at
+    # The pause cannot delay the failover of a website that is already down.
+    is_limited = budget.has_strict_limit(now) or (
+        probe.vote.value == DOWN and bool(budget.limiter_status(now))
+    )
+    needs_pause = is_limited or website.is_rejected or _is_confirming_503(probe)
+    earliest_at = now + PAUSE_S if needs_pause else now
+    return budget.take_turn(earliest_at, is_first_check=not probe.has_result)
+
+
+def _is_confirming_503(probe: Probe) -> bool:
+    vote = probe.vote
+    status = vote.reason.status if vote.reason else 0
+    return vote.state in FAILING_STATES and status == HTTPStatus.SERVICE_UNAVAILABLE
 
 
 def judge(probe: Probe, website: Website, result: CheckResult, now: float) -> CheckResult | None:
@@ -56,6 +70,9 @@ def judge(probe: Probe, website: Website, result: CheckResult, now: float) -> Ch
     This requests the repeat of a rejected check.
     """
     if not probe.is_rejection(result):
+        if result.healthy and probe.request_count > 1 and _is_confirming_503(probe):
+            status = HTTPStatus.SERVICE_UNAVAILABLE
+            website.budget.confirm_limiter(status, probe.vote.failed_at, now)
         website.record_response(result, now)
         _charge(probe, website.budget, result, now)
         return result
@@ -69,12 +86,12 @@ def judge(probe: Probe, website: Website, result: CheckResult, now: float) -> Ch
 
 
 def _works_elsewhere(probe: Probe, now: float) -> bool:
-    """Return whether the website is healthy on a server that shows no sign of a limiter.
+    """Return whether the website is healthy on a server that has lately rejected no request.
 
     An address of the other family may be the same server, and could not replace this one.
     """
     return any(
-        other.vote.state == "up" and not other.website.budget.may_be_limited(now)
+        other.vote.state == "up" and not other.website.budget.has_recent_rejection(now)
         for other in probe.siblings
         if other.website is not None
     )

@@ -1,23 +1,14 @@
 """Decides whether a response to a website check is the website's own, or may be a limiter's.
 
 A *rejection* is a 429 or 403 that the website does not usually pass with, or a 503 within `PAUSE_S`
-of an admitted request. It is no evidence: the vote stays as it is, and the check is repeated. If
-the website then gives another response, that confirms a limiter.
+of another check's admitted request. It is no evidence: the vote stays as it is, and the check is
+repeated. If the website then gives another response, that confirms a limiter.
 
-Once a website, or its whole address, has given nothing else for `PATIENCE_S`, the first of these
-rules that fits applies:
+`limiter_rules.py` says when rejections become failures. These details complete it:
 
-| the rejection                                                     | result                       |
-|-------------------------------------------------------------------|------------------------------|
-| is a 403 or 503, and no limiter with that status is confirmed     | failure                      |
-| passes the check, and the website has never responded otherwise   | pass, as on a Vault standby  |
-| comes from a website that is down, or works on another server     | failure                      |
-| any other                                                         | unknown, which is a warning  |
-
-A status that is listed in ``expect`` is an ordinary pass.
-
-These details complete the table:
-
+- A status that is listed in ``expect`` is an ordinary pass.
+- A lasting 429 passes if the website has never responded otherwise, as on a Vault standby. It
+  fails if the website is already down.
 - An error or a hang counts as another response. A website that has only ever failed on an address
   is expected to return what it usually does on the other addresses.
 - `PATIENCE_S` counts from the website's first rejection, or from that of its address if the address
@@ -39,9 +30,9 @@ from typing import NamedTuple, Protocol, TypeVar
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import DOWN
+from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S, is_own_status
 from dnslb.sources.prober.result import REFUSED, CheckResult, failed, inconclusive
-from dnslb.sources.prober.scheduling.request_budget import PATIENCE_S, RequestBudget, jitter
+from dnslb.sources.prober.scheduling.request_budget import RequestBudget, jitter
 from dnslb.sources.prober.scheduling.vote import Vote
 
 _NEVER_WORKED = -1
@@ -106,14 +97,18 @@ class Website:
         websites = self.on_all_addresses if self._usual_status == _NEVER_WORKED else (self,)
         return any(website._usual_status == status for website in websites)
 
-    def is_rejection(self, vote: Vote, result: CheckResult, *, is_hurried: bool) -> bool:
+    def is_rejection(
+        self, vote: Vote, result: CheckResult, now: float, *, is_hurried: bool
+    ) -> bool:
         """Return whether a limiter may have given ``result``.
 
         ``is_hurried`` is whether the request closely followed one that was admitted.
         """
         status = result.http_status
         if status == HTTPStatus.SERVICE_UNAVAILABLE:
-            return is_hurried and not result.healthy and vote.state != "down"
+            # The failures of a website that is down must not slow the checks of the others.
+            is_expected = vote.state == "down" and self.budget.limiter_status(now) != status
+            return is_hurried and not result.healthy and not is_expected
         if status not in (HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS):
             return False
         if not result.healthy:
@@ -157,9 +152,15 @@ class Website:
             # A ban outlasts a pause.
             if status != HTTPStatus.FORBIDDEN and not self.has_outlasted_patience(now):
                 self.budget.pause(now)
+        if self._has_outlasted_quiet(status, now):
+            self._patience_ends_at = now
         # A few suspended websites must not stop the checks of all others on their address.
         if not (self._is_own_failure and self.budget.admitted_at > now - PATIENCE_S):
             self.budget.record_rejection(now)
+
+    def _has_outlasted_quiet(self, status: int, now: float) -> bool:
+        is_own = is_own_status(status, after_pause_s=QUIET_S)
+        return is_own and self.budget.rejects_despite_quiet(now)
 
     def has_outlasted_patience(self, now: float) -> bool:
         return self._is_own_failure or now >= self._patience_ends_at - _CLOCK_MARGIN_S
@@ -178,7 +179,7 @@ class Website:
     def conclude(
         self, vote: Vote, result: CheckResult, works_elsewhere: Callable[[], bool], now: float
     ) -> CheckResult:
-        """Return the result that stands for a rejection which has outlasted `PATIENCE_S`.
+        """Return the result that stands for a rejection which has outlasted the patience.
 
         A failure that is not the check's own has no status code, so detection cannot learn it.
         """
@@ -197,7 +198,7 @@ class Website:
             self.record_response(result, now)
             return result
         text = f"status {status} persists; {LIMITER_ADVICE}"
-        if vote.reported_value == DOWN or works_elsewhere():
+        if vote.is_out or self._has_outlasted_quiet(status, now) or works_elsewhere():
             return failed(text)
         return inconclusive(text)
 
