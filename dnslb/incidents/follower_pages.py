@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from dnslb.incidents.display import stored_alert, stored_unsent_alerts
 from dnslb.incidents.late_pages import downgrade_if_late
-from dnslb.incidents.notification import ENDED_NOTE, Notification
+from dnslb.incidents.notification import Notification, firing_notes
 from dnslb.incidents.receipts import Recipient
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
@@ -121,5 +121,5 @@ def _copy_of(incident: Incident) -> Notification:
     """Return a page with what the store has of it. A follower may not see its alerts itself."""
     first = stored_alert(incident)
     others = stored_unsent_alerts(incident, incident.unsent_alerts, [first], "by the leader")
-    notes = (_NOTE,) if incident.problems else (ENDED_NOTE, _NOTE)
+    notes = (*firing_notes(incident), _NOTE)
     return Notification(incident, "firing", (first, *others), notes=notes, is_for_leader=True)

@@ -42,6 +42,8 @@ class AlertGroup:
     """When it last opened or worsened on this instance; see `dnslb.incidents.intake`."""
     has_ended_since_ringing: bool = False
     """Whether all its alerts were gone at some time after `rang_mono`."""
+    has_found_failing_servers: bool = False
+    """Whether `Incident.failing_servers` was set at some time after `rang_mono`."""
     spread_mono: float = -math.inf
     """When it last took in a name that keeps going down."""
     unknown_names: set[str] = field(default_factory=set)
@@ -96,6 +98,7 @@ class AlertGroup:
     def ring(self, mono: float) -> None:
         self.rang_mono = mono
         self.has_ended_since_ringing = False
+        self.has_found_failing_servers = False
 
     def worsen(self, mono: float) -> None:
         self.ring(mono)

@@ -1,14 +1,14 @@
 """Groups problems into incidents, for both the notifications and the metrics. No I/O.
 
 1. An alert joins the incident of its root cause. A page takes in the failures of further names
-   only briefly after it has rung (`dnslb.incidents.intake`).
+   only if they are part of the same outage (`dnslb.incidents.intake`).
 2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
 3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
    incident without alerts of its own severity has resolved, and releases any warnings.
 4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
    Further failed servers of its names join it after the hold-down, and it is sent again when that
    first leaves a name without a healthy address. A page is also sent again for its first held
-   withdrawal.
+   withdrawal, and when most websites on its servers turn out to fail.
 
 Different alerts can report the same root cause, such as a server that takes down one name after
 another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
@@ -29,6 +29,7 @@ from dnslb.incidents.display import (
     shown_subject,
     summary_of,
 )
+from dnslb.incidents.failing_servers import find_failing_servers, follow_failing_servers
 from dnslb.incidents.group import DOWN_NAME_KINDS, ESCALATION, AlertGroup
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.intake import Intake
@@ -38,6 +39,7 @@ from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest, fires
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
+from dnslb.incidents.website_results import NO_RESULTS, WebsiteResults
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, ReturnedAlert
 from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
@@ -67,6 +69,7 @@ class IncidentLog:
         self._hold_down = hold_down or HoldDownTracker()
         self._get_shared_id = get_shared_id
         self._problems: Mapping[AlertKey, Problem] = {}
+        self._results = NO_RESULTS
         self._has_seen_alerts = False
         self._groups: dict[str, AlertGroup] = {}
         self._group_by_key: dict[AlertKey, AlertGroup] = {}
@@ -85,12 +88,14 @@ class IncidentLog:
         now: Now,
         is_ignored: Callable[[AlertKey], bool] = lambda key: False,
         is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
+        results: WebsiteResults = NO_RESULTS,
     ) -> None:
         """Update the incidents from all current ``problems``. Call this every `SAMPLE_S`.
 
         A problem that matches ``is_ignored`` keeps its incident open, but never opens or joins one.
         """
         self._problems = problems
+        self._results = results
         self._has_seen_alerts = True
         self._timers.update(
             {key: p for key, p in problems.items() if not self._has_subsided(key, p.severity)},
@@ -103,12 +108,14 @@ class IncidentLog:
             if not group.decisive_keys:
                 for key in list(group.members):
                     del self._group_by_key.pop(key).members[key]
+            self._follow_failing_servers(group, now)
         keys = (key for key, p in problems.items() if not (p.is_hidden or is_ignored(key)))
         unsent_before = {group: group.incident.unsent for group in self._groups.values()}
         self._open_due_incidents(self._join_causes(keys, now), now)
         for group in self._groups.values():
             self._update_group(group, now)
             has_new_message = group.incident.unsent > unsent_before.get(group, 0)
+            self._announce_failing_servers(group, now, has_new_message=has_new_message)
             self._announce_hold(group, now, has_new_message=has_new_message)
             remember_undelivered(group, self._problems, now)
 
@@ -236,7 +243,7 @@ class IncidentLog:
         """
         waiting: dict[AlertKey, AlertGroup | None] = {}
         blocked = self._blocked_incidents_by_obstacle()
-        intakes = {group: Intake(group, now) for group in self._groups.values()}
+        intakes = {group: Intake(group, self._results, now) for group in self._groups.values()}
         milder_pages = self._pages_without_down_name()
         for key in keys:
             problem = self._problems[key]
@@ -253,8 +260,10 @@ class IncidentLog:
             elif group is None or group.incident.severity == "critical":
                 # A page's first name that is down must be notified; see `_extend_page`.
                 excluded = milder_pages if _is_name_down(problem) else ()
-                groups = (g for g in intakes if g not in excluded and intakes[g].admits(problem))
+                groups = [g for g in intakes if g not in excluded and intakes[g].admits(problem)]
                 group = self._group_with_evidence(key, problem, groups)
+                if group is None:  # A restored incident has no evidence of its servers.
+                    group = next((g for g in groups if intakes[g].was_announced(problem)), None)
                 if group is None and key in blocked:
                     group = self._explain(blocked[key], problem)
             if group is None or (group.incident.severity, problem.severity) == ESCALATION:
@@ -277,7 +286,7 @@ class IncidentLog:
             if has_ended and key.kind == Kind.FAILOVER_BLOCKED:
                 continue  # That page has told of something else, which the operator has repaired.
             is_further_name = earlier_key.kind != Kind.ZONE_ERROR and earlier_key.name != key.name
-            if not is_further_name or Intake(group, now).is_open_to(problem):
+            if not is_further_name or Intake(group, self._results, now).is_open_to(problem):
                 return group
         return None
 
@@ -426,7 +435,7 @@ class IncidentLog:
 
     def _extend_page(self, group: AlertGroup, keys: Sequence[AlertKey], now: Now) -> list[AlertKey]:
         """Add those of ``keys`` that are a later stage of a page's outage, and return them."""
-        intake = Intake(group, now)
+        intake = Intake(group, self._results, now)
         problems = self._firing(keys)
         if not (names := group.failing_names | intake.confirmed_names(problems)):
             return []
@@ -517,6 +526,26 @@ class IncidentLog:
                 group.update(affects_clients=is_harmful)
         elif is_worse and not group.incident.affects_clients:
             group.worsen(now.mono)
+
+    def _announce_failing_servers(
+        self, group: AlertGroup, now: Now, *, has_new_message: bool
+    ) -> None:
+        """Report that most websites on the servers of a recent page fail, once that is evident."""
+        if group.has_found_failing_servers or not Intake(group, self._results, now).is_recent:
+            return
+        firing = group.firing(self._problems)
+        if servers := find_failing_servers(firing, group.rang_mono, self._results, now):
+            group.has_found_failing_servers = True
+            unsent = group.incident.unsent + (0 if has_new_message else 1)
+            group.update(failing_servers=servers, unsent=unsent)
+
+    def _follow_failing_servers(self, group: AlertGroup, now: Now) -> None:
+        if (servers := group.incident.failing_servers) is UNSET:
+            return
+        recovered_names = {key.name for key in group.critical_keys if self._timers[key].is_gone}
+        followed = follow_failing_servers(servers, recovered_names, self._results, now)
+        is_over = followed is None or group.has_ended_since_ringing or not group.members
+        group.update(failing_servers=UNSET if is_over else followed)
 
     def _announce_hold(self, group: AlertGroup, now: Now, *, has_new_message: bool) -> None:
         """Send a page again when its first held withdrawal has lasted, since that needs approval.

@@ -2,8 +2,10 @@
 
 Failed servers take down their names one after another, as the checks find them, and that should
 page once. But one website can be broken on all servers for days, and its page must not hide the
-day on which those servers fail. A page is therefore open to further names only briefly after it
-has rung, and only until its outage ends. From then on, it takes in only what it has reported.
+day on which those servers fail. So after its first `INTAKE_S`, a page takes in a further name only
+if that name has not passed since the page rang, and only while the servers' failure lasts. That is
+assumed for `ASSUMED_FAILURE_S`. It lasts longer only if the page has reported that most websites
+on those servers fail (`dnslb.incidents.failing_servers`).
 
 An overload is the exception. It takes all names down in turn, but some need minutes to reach an
 alert of their own. A name that keeps going down is therefore judged by its first failure, and that
@@ -19,24 +21,30 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 
+from msgspec import UNSET
+
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.incidents.group import DOWN_NAME_KINDS, AlertGroup
 from dnslb.incidents.problems import Problem
+from dnslb.incidents.website_results import WebsiteResults
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import Severity
 
 INTAKE_S = 20.0
-"""For how long after it opens or worsens a page takes in a name, besides `Problem.lag_s`."""
-INTAKE_S_MAX = 140.0
-"""The limit for both together. With many names on a server, a check's interval reaches an hour."""
+"""For how long after it opens or worsens a page takes in any name of its servers."""
+ASSUMED_FAILURE_S = 140.0
+"""For how long after that moment the servers count as failing without further evidence."""
+_BLOCKED_DELAY_S = 60.0
+"""How long the watchdog lets a name's health be unknown before it reports a blocked failover."""
 
 
 class Intake:
     """Decides which problems may join one incident at the time ``now``."""
 
-    def __init__(self, group: AlertGroup, now: Now) -> None:
+    def __init__(self, group: AlertGroup, results: WebsiteResults, now: Now) -> None:
         self._group = group
+        self._results = results
         self._now = now
 
     def admits(self, problem: Problem) -> bool:
@@ -56,14 +64,48 @@ class Intake:
         return problem.failing_name in self._stage_by_name or self.is_open_to(problem)
 
     def is_open_to(self, problem: Problem) -> bool:
-        """Return whether the page rang so recently that a further name has the same outage."""
-        delay_s = self._now.mono - self._group.rang_mono
+        """Return whether a further name has the outage for which the page rang."""
         if problem.recurs_since_wall is not None:
-            first_failure_mono = self._now.mono - (self._now.wall - problem.recurs_since_wall)
-            delay_s = min(delay_s, first_failure_mono - self._group.spread_mono)
-        elif self._group.has_ended_since_ringing:
+            return self._is_open_to_repeated_outages(problem.root.name, problem.recurs_since_wall)
+        if self.was_announced(problem):
+            return True
+        if not self.is_recent:
             return False
-        return delay_s <= min(INTAKE_S + problem.lag_s, INTAKE_S_MAX)
+        since_mono = self._group.rang_mono
+        if problem.root.kind == Kind.FAILOVER_BLOCKED:
+            since_mono += _BLOCKED_DELAY_S
+        if self._now.mono - since_mono <= INTAKE_S:
+            return True
+        name = problem.root.name
+        servers = self._group.incident.failing_servers
+        if servers is not UNSET and name in servers.passed_names:
+            return False
+        return not self._results.has_passed(name, problem.addresses, since_mono, self._now)
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether the page's outage has not ended, and is still assumed to be spreading."""
+        age_s = self._now.mono - self._group.rang_mono
+        return age_s <= ASSUMED_FAILURE_S and not self._group.has_ended_since_ringing
+
+    def was_announced(self, problem: Problem) -> bool:
+        """Return whether a problem is among the failures of most websites that the page reports."""
+        servers = self._group.incident.failing_servers
+        if servers is UNSET or not (problem.is_server_failure and problem.addresses):
+            return False
+        worst_stage = max(self._stage_by_name.values(), default=-1)
+        return (
+            problem.addresses.issubset(servers.addresses)
+            and problem.name not in servers.passed_names
+            and _stage(problem.root, problem.severity) <= worst_stage
+        )
+
+    def _is_open_to_repeated_outages(self, name: str, first_failure_wall: float) -> bool:
+        first_failure_mono = self._now.mono - (self._now.wall - first_failure_wall)
+        delay_s = min(
+            self._now.mono - self._group.rang_mono, first_failure_mono - self._group.spread_mono
+        )
+        return delay_s <= min(INTAKE_S + self._results.interval_s(name), ASSUMED_FAILURE_S)
 
     @cached_property
     def _stage_by_name(self) -> Mapping[str, int]:

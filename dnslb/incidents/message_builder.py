@@ -21,7 +21,7 @@ from dnslb.incidents.display import (
     to_unsent,
 )
 from dnslb.incidents.group import ESCALATION, AlertGroup
-from dnslb.incidents.notification import ENDED_NOTE, Notification
+from dnslb.incidents.notification import Notification, firing_notes
 from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Recipient
 from dnslb.model.current_time import Now
@@ -80,7 +80,7 @@ class MessageBuilder:
         return None
 
     def _firing_message(self, incident: Incident, recipient: Recipient) -> Notification:
-        notes = () if incident.problems else (ENDED_NOTE,)
+        notes = firing_notes(incident)
         alerts = self._alerts_to_send(incident)
         firing = {key: self._problems[key] for key in self._group.members if key in self._problems}
         harms = tuple(p.harm for key, p in firing.items() if p.harm and p.root != key)

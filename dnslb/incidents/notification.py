@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from msgspec import UNSET
+
 from dnslb.api.text import plural
 from dnslb.incidents.problems import digest
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
@@ -13,6 +15,19 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
 
 ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
+
+
+def firing_notes(incident: Incident) -> tuple[str, ...]:
+    """Return the lines for the end of an incident's firing message."""
+    if not incident.problems:
+        return (ENDED_NOTE,)
+    if incident.failing_servers is UNSET:
+        return ()
+    note = (
+        f"Most websites that were checked on {incident.failing_servers.label} since this outage "
+        "began are failing. Those that dnslb finds later join this incident without another page."
+    )
+    return (note,)
 
 
 @dataclass(frozen=True, slots=True)

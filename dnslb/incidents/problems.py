@@ -33,8 +33,6 @@ _SEPARATE_ZONES_MAX = 3
 """If more zones than this fail, they have a common cause even if the provider refuses each."""
 _SEPARATE_AFTER_S = 60.0
 """A zone that still worked this long after another one had failed has a cause of its own."""
-_BLOCKED_LAG_S = 60.0
-"""How long the watchdog lets a name's health be unknown before it reports a blocked failover."""
 _HEALTHY_RULES = ("verdict", "min-published", "recovery", "replacement")
 """The selection rules of a name that is not down."""
 _PROVIDER_KINDS = (Kind.ZONE_ERROR, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
@@ -77,8 +75,6 @@ class Problem(NamedTuple):
     """For a provider's failure, the evidence of its exact error."""
     has_unknown_start: bool = False
     """For an alert about a load balancer, whether no process is known to have seen it begin."""
-    lag_s: float = 0.0
-    """For an alert about a load balancer, how long after the failure it may begin to fire."""
     recurs_since_wall: float | None = None
     """For a name that keeps going down, when the first of those failures began."""
     has_never_passed: bool = False
@@ -279,7 +275,6 @@ class _ProblemBuilder:
                 addresses=failed_addresses(alert, view),
                 failed_wall=max((down_since[a] for a in served), default=-math.inf),
                 has_unknown_start=_has_unknown_start(view),
-                lag_s=max((e.monitor.interval_s for e in view.config.endpoints), default=0.0),
             )
             if alert.kind == Kind.ALL_DOWN:
                 problem = problem._replace(continues=(AlertKey(Kind.UNSTABLE, view.name),))
@@ -287,10 +282,7 @@ class _ProblemBuilder:
                 # After a total outage, IPv6 may recover first.
                 problem = problem._replace(continues=(AlertKey(Kind.ALL_DOWN, view.name),))
             if alert.kind == Kind.FAILOVER_BLOCKED:
-                continues = tuple(self._continued_problems(view))
-                problem = problem._replace(
-                    continues=continues, lag_s=problem.lag_s + _BLOCKED_LAG_S
-                )
+                problem = problem._replace(continues=tuple(self._continued_problems(view)))
         if alert.kind == Kind.PAUSED:  # It is never critical, because the operator chose it.
             problem = problem._replace(addresses=failed)
         else:

@@ -63,6 +63,7 @@ from dnslb.incidents.ownership import (
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Recipient
 from dnslb.incidents.recovery import IsUnknown
 from dnslb.incidents.routing import KnownIncidents, ProblemRouter, Problems
+from dnslb.incidents.website_results import NO_RESULTS, WebsiteResults
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
@@ -174,6 +175,7 @@ class IncidentTracker:
         has_lasting_leader: bool = True,
         has_unknown_names: bool = False,
         is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
+        results: WebsiteResults = NO_RESULTS,
     ) -> None:
         """Update both logs, once a second. ``can_send`` is whether notifications are configured."""
         self._firing_kinds = {key.kind for key in problems}
@@ -202,9 +204,10 @@ class IncidentTracker:
             now,
             lambda key: key not in own_keys,
             lambda key, *details: key in unverified_keys or is_unknown(key, *details),
+            results,
         )
         if self.shared_log is not None:
-            self.shared_log.update(problems, now, own_keys.__contains__, is_unknown)
+            self.shared_log.update(problems, now, own_keys.__contains__, is_unknown, results)
         if not can_send:
             self._forget_resolved_incidents()
         self._hand_over(now, can_send=can_send, has_lasting_leader=has_lasting_leader)

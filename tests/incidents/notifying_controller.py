@@ -13,6 +13,7 @@ from dnslb.incidents.problems import problems_by_key
 from dnslb.incidents.recovery import STARTUP_GRACE_S
 from dnslb.incidents.resolution import unresolved_reason
 from dnslb.incidents.root_causes import link_to_root_causes
+from dnslb.incidents.website_results import WebsiteResults
 from tests.decide.controller_sim import ControllerSim, settings
 
 
@@ -27,6 +28,9 @@ class NotifyingController:
         self.failover_detector = FailoverDetector()
         self.failover_batch = FailoverBatch(is_for_program=True)
         self.failover_payloads = []
+
+    def get_own_result(self, monitor):
+        """Return None, as on an instance that is not an agent."""
 
     def collect_incidents(self, seconds, should_deliver=True):
         """Return the state and title of each incident's message within ``seconds``."""
@@ -44,7 +48,8 @@ class NotifyingController:
         alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
         status = replace(sim.status, attention=tuple(alerts))
         is_unknown = partial(unresolved_reason, status)
-        self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
+        results = WebsiteResults(status.loadbalancers, {}, self.get_own_result)
+        self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown, results=results)
         notifications = list(self.log.due_messages(sim.now)) if should_deliver else []
         for notification in notifications:
             self.log.record_delivery(notification, sim.now)

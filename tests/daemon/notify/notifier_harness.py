@@ -117,6 +117,7 @@ class NotifierHarness:
             is_leader=lambda: self.is_leader,
             local_store=local_store,
             keeps_state=lambda: True,
+            get_own_result=lambda monitor: None,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
             on_change=self._count_change,

@@ -1,0 +1,245 @@
+"""Names that the checks find late join their servers' page, unless they have passed since."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from dnslb.daemon.notify.delivery import build_payload
+from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.incidents import failing_servers
+from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.website_results import OwnResult, WebsiteResults
+from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
+from tests.decide.controller_sim import ControllerSim
+from tests.incidents.notifying_controller import NotifyingController
+
+A, B = "192.0.2.1", "192.0.2.2"
+NAMES = [f"s{number:02}.example.org" for number in range(30)]
+LATE, STATIC = NAMES[-1], NAMES[-2]
+INTERVAL_S = 320
+MOST_FAIL = f"Most websites that were checked on {A} and {B} since this outage began are failing."
+BAD_GATEWAY = Reason("status", status=502)
+
+with_and_without_agent = pytest.mark.parametrize("is_agent", [True, False])
+with_each_handover = pytest.mark.parametrize("handover", ["stay", "change_leader", "restart"])
+
+
+def website(name, interval_s):
+    servers = [template_endpoint(name, address, interval_s=interval_s) for address in (A, B)]
+    checks = checks_before_detection(servers)
+    return LoadBalancer(name, checks.checks, Policy(), visits=checks)
+
+
+class Hoster(NotifyingController):
+    """Two servers with 30 websites, each of which is checked only when a test says so.
+
+    Unless the instance ``is_agent``, it knows only the majority's states.
+    """
+
+    def __init__(self, is_agent=True, interval_s=INTERVAL_S):
+        super().__init__(*(website(name, interval_s) for name in NAMES))
+        self.is_agent = is_agent
+        self.votes = dict.fromkeys(NAMES, UP)
+        self.own_results = {}
+        self.pages = []
+        self.check(NAMES, UP, every_s=0)
+        self.wait(15)
+
+    def get_own_result(self, monitor):
+        if not self.is_agent:
+            return None
+        if monitor.protocol == "tcp":
+            return OwnResult(self.sim.now.mono, math.inf)
+        return self.own_results.get(monitor.host_header, OwnResult(-math.inf, -math.inf))
+
+    def check(self, names, vote, every_s=1):
+        for name in names:
+            mono = self.sim.now.mono
+            passed_mono = self.own_results.get(name, (-math.inf,))[0]
+            result = OwnResult(mono, math.inf) if vote == UP else OwnResult(passed_mono, mono)
+            self.own_results[name] = result
+            self.votes[name] = vote
+            self.wait(every_s)
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self._report()
+            self.sim.wait(1, keep_fresh=False)
+            self.sample(should_deliver=False)
+            for message in list(self.log.due_messages(self.sim.now)):
+                self.log.record_delivery(message, self.sim.now)
+                if (message.state, message.incident.severity) == ("firing", "critical"):
+                    self.pages.append(build_payload(message, "one", self.sim.now.wall))
+
+    def _report(self):
+        monitors, now = self.sim.status.monitors, self.sim.now
+        votes = bytes(self.votes.get(monitor.host_header, UP) for monitor in monitors.monitors)
+        reasons = {index: BAD_GATEWAY for index, vote in enumerate(votes) if vote == DOWN}
+        for agent in self.sim.settings.agents:
+            report = Report(agent, monitors, votes, now.mono, now.wall, reasons)
+            self.sim.feed(ReportArrived(report))
+
+    def fail_database(self):
+        self.check(NAMES[:12], DOWN)
+        assert self.page_count == 1
+        return self
+
+    @property
+    def page_count(self):
+        """How often a pager that deduplicates by id has rung."""
+        return len({(page["id"], page["worsened"]) for page in self.pages})
+
+    def pages_for(self, name):
+        """Return whether a name opens another incident when it fails."""
+        old_count = self.page_count
+        self.check([name], DOWN, every_s=12)
+        return self.page_count > old_count
+
+    def stay(self):
+        pass
+
+    def change_leader(self):
+        self.log = IncidentLog(self.log.incidents, self.sim.now)
+
+    def restart(self):
+        old = self.sim
+        self.sim = ControllerSim(old.settings, records=old.records, state=old.state, now=old.now)
+        self.sim.start()
+        self.change_leader()
+        self.own_results = {}
+        if self.is_agent:
+            self.votes = dict.fromkeys(NAMES, UNKNOWN)
+        self.wait(2)
+
+
+@with_and_without_agent
+@with_each_handover
+def test_name_that_is_found_minutes_later_joins_the_page(is_agent, handover):
+    hoster = Hoster(is_agent).fail_database()
+    assert MOST_FAIL in hoster.pages[0]["text"]
+    hoster.wait(150)
+    getattr(hoster, handover)()
+    hoster.check(reversed(NAMES), DOWN)
+    hoster.wait(12)
+    assert len(hoster.pages) == 1
+    (incident,) = (one for one in hoster.log.incidents if one.severity == "critical")
+    assert {alert.subject for alert in incident.problems} == set(NAMES)
+
+
+@with_each_handover
+def test_name_that_has_passed_since_the_page_pages_again(handover):
+    hoster = Hoster().fail_database()
+    hoster.check([STATIC], UP, every_s=25)
+    getattr(hoster, handover)()
+    assert not hoster.pages_for(LATE)
+    assert hoster.pages_for(STATIC)
+    assert hoster.pages[-1]["title"] == f"outage ({STATIC})"
+
+
+def test_pass_that_only_the_new_leader_has_seen_counts():
+    hoster = Hoster().fail_database()
+    hoster.wait(25)
+    hoster.check([STATIC], UP, every_s=0)
+    hoster.change_leader()
+    assert hoster.pages_for(STATIC)
+
+
+@pytest.mark.parametrize("checks", ["not an agent", "cut off", "reliable"])
+def test_name_that_stays_up_for_an_interval_has_passed_unless_own_checks_show_otherwise(checks):
+    hoster = Hoster(is_agent=checks != "not an agent", interval_s=40).fail_database()
+    if checks == "cut off":
+        hoster.own_results[LATE] = OwnResult(-math.inf, hoster.sim.now.mono)
+    hoster.wait(65)
+    assert hoster.pages_for(LATE) is (checks != "reliable")
+
+
+def test_name_that_has_recovered_and_left_the_incident_pages_again():
+    hoster = Hoster(is_agent=False).fail_database()
+    hoster.check(NAMES[:1], UP, every_s=90)
+    assert hoster.pages_for(NAMES[0])
+
+
+@with_and_without_agent
+@pytest.mark.parametrize(("recovered_count", "pages"), [(9, False), (10, True)])
+def test_failure_of_the_servers_ends_when_ten_names_recover(is_agent, recovered_count, pages):
+    hoster = Hoster(is_agent).fail_database()
+    hoster.check(NAMES[12:24], DOWN, every_s=12)
+    hoster.check(NAMES[:recovered_count], UP, every_s=0)
+    hoster.wait(15)
+    assert hoster.pages_for(LATE) is pages
+
+
+def test_failure_of_the_servers_ends_when_most_websites_turn_out_to_pass():
+    hoster = Hoster().fail_database()
+    hoster.check(NAMES[12:25], UP, every_s=11)
+    assert hoster.pages_for(LATE)
+
+
+def test_page_stops_taking_in_names_when_too_many_passes_would_be_stored(monkeypatch):
+    monkeypatch.setattr(failing_servers, "PASSED_NAMES_MAX", 2)
+    hoster = Hoster().fail_database()
+    hoster.check(NAMES[12:15], UP, every_s=48)
+    assert hoster.pages_for(LATE)
+
+
+def test_page_stops_taking_in_names_when_the_wall_clock_is_set_back():
+    hoster = Hoster().fail_database()
+    hoster.wait(140)
+    hoster.sim.now = hoster.sim.now._replace(wall=hoster.sim.now.wall - 3600)
+    hoster.check([STATIC], UP)
+    assert hoster.pages_for(STATIC)
+
+
+@with_and_without_agent
+def test_page_for_a_minority_of_websites_neither_claims_most_nor_hides_a_later_outage(is_agent):
+    hoster = Hoster(is_agent)
+    for broken, working in zip(NAMES[:10], NAMES[10:20], strict=True):
+        hoster.check([broken], DOWN)
+        hoster.check([working], UP)
+    hoster.wait(140)
+    assert hoster.pages_for(LATE)
+    assert not any("Most websites" in page["text"] for page in hoster.pages)
+
+
+def test_websites_that_were_broken_before_are_no_evidence():
+    hoster = Hoster()
+    hoster.check(NAMES[:6], DOWN, every_s=0)
+    hoster.wait(160)
+    hoster.check(NAMES[6:9], DOWN, every_s=5)
+    assert ["Most websites" in page["text"] for page in hoster.pages] == [False, False]
+
+
+def test_page_has_no_note_if_no_name_remains_to_be_found():
+    hoster = Hoster()
+    hoster.check(NAMES, DOWN, every_s=0)
+    hoster.wait(15)
+    assert ["Most websites" in page["text"] for page in hoster.pages] == [False]
+
+
+def test_page_is_sent_again_with_its_id_if_the_evidence_comes_later():
+    hoster = Hoster()
+    hoster.check(NAMES[:10], DOWN, every_s=16)
+    assert [MOST_FAIL in page["text"] for page in hoster.pages] == [False, True]
+    assert not hoster.pages_for(LATE)
+    assert hoster.page_count == 1
+
+
+@pytest.mark.parametrize("has_passed", [False, True])
+def test_page_for_one_website_briefly_takes_in_only_names_that_have_not_passed(has_passed):
+    hoster = Hoster()
+    assert hoster.pages_for(NAMES[0])
+    hoster.check([LATE] * has_passed, UP)
+    hoster.wait(60)
+    assert hoster.pages_for(LATE) is has_passed
+
+
+def test_websites_with_the_default_interval_share_one_check_per_second():
+    views = Hoster().sim.status.loadbalancers
+    views = {name: replace(view, config=website(name, 10)) for name, view in views.items()}
+    assert WebsiteResults(views, {}).interval_s(LATE) == len(NAMES)
