@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable
 
 from dnslb.incidents.problems import Problem
 from dnslb.incidents.website_results import WebsiteResults
-from dnslb.model.balancers.auto_checks import SAMPLE_COUNT
+from dnslb.model.balancers.auto_checks import OUTAGE_COUNT, SAMPLE_COUNT
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import FailingServers
 
@@ -31,9 +31,14 @@ def find_failing_servers(
     began_wall = min((p.failed_wall for p in failures if p.failed_wall > -math.inf), default=None)
     if began_wall is None:
         return None
-    candidates = sorted({address for problem in failures for address in problem.addresses})
+    failed = sorted({address for problem in failures for address in problem.addresses})
+    # This runs every second, so the cheap tests come first.
+    candidates = [address for address in failed if results.count_down(address) >= OUTAGE_COUNT]
+    unfinished = {a for a in candidates if results.has_unchecked(a, began_wall, now)}
+    if not unfinished:
+        return None
     addresses = tuple(a for a in candidates if results.are_most_failing(a, began_wall, now))
-    if not any(results.has_unchecked(address, began_wall, now) for address in addresses):
+    if unfinished.isdisjoint(addresses):
         return None
     rang_wall = now.wall - (now.mono - rang_mono)
     return FailingServers(addresses, results.describe_servers(addresses), rang_wall)
@@ -46,10 +51,10 @@ def follow_failing_servers(
     elapsed_s = now.wall - servers.since_wall
     if elapsed_s < 0:  # The wall clock was set back, so further passes would go unnoticed.
         return None
-    passed = results.passed_names(servers.addresses, now.mono - elapsed_s, now)
-    passed.update(servers.passed_names, recovered_names)
     if len(recovered_names) >= SAMPLE_COUNT:
         return None
+    passed = results.passed_names(servers.addresses, now.mono - elapsed_s, now)
+    passed.update(servers.passed_names, recovered_names)
     if len(passed) == len(servers.passed_names):
         return servers  # A new process may not have evaluated the failed names yet.
     if len(passed) > min(results.count_not_up(servers.addresses), PASSED_NAMES_MAX):

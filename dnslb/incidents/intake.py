@@ -93,11 +93,10 @@ class Intake:
         servers = self._group.incident.failing_servers
         if servers is UNSET or not (problem.is_server_failure and problem.addresses):
             return False
-        worst_stage = max(self._stage_by_name.values(), default=-1)
         return (
             problem.addresses.issubset(servers.addresses)
             and problem.name not in servers.passed_names
-            and _stage(problem.root, problem.severity) <= worst_stage
+            and _stage(problem.root, problem.severity) <= self._worst_stage
         )
 
     def _is_open_to_repeated_outages(self, name: str, first_failure_wall: float) -> bool:
@@ -106,6 +105,10 @@ class Intake:
             self._now.mono - self._group.rang_mono, first_failure_mono - self._group.spread_mono
         )
         return delay_s <= min(INTAKE_S + self._results.interval_s(name), ASSUMED_FAILURE_S)
+
+    @cached_property
+    def _worst_stage(self) -> int:
+        return max(self._stage_by_name.values(), default=-1)
 
     @cached_property
     def _stage_by_name(self) -> Mapping[str, int]:

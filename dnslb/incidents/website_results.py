@@ -126,24 +126,26 @@ class WebsiteResults:
         return len({view.name for view, address in views if not _is_up(view, address)})
 
     def has_unchecked(self, address: str, since_wall: float, now: Now) -> bool:
-        """Return whether a rarely checked website has neither failed nor passed on an address."""
+        """Return whether a rarely checked name has neither failed nor passed on an address."""
         since_mono = now.mono - (now.wall - since_wall)
         return any(
             address not in view.down_since
             and self.interval_s(view.name) >= INFREQUENT_PAGE_S
             and self._passed_mono(view, address, now) <= since_mono
-            for view in self._websites(address)
+            for view in self._views_by_address.get(address, ())
         )
+
+    def count_down(self, address: str) -> int:
+        """Return the number of names that are down on an address."""
+        return sum(address in view.down_since for view in self._views_by_address.get(address, ()))
 
     def are_most_failing(self, address: str, since_wall: float, now: Now) -> bool:
         """Return whether most websites fail on an address: of all, or of those checked since."""
         websites = self._websites(address)
-        failure_walls = [
-            view.down_since[address] for view in websites if address in view.down_since
-        ]
-        if _is_most(len(failure_walls), len(websites)):
+        failed_walls = [view.down_since[address] for view in websites if address in view.down_since]
+        if _is_most(len(failed_walls), len(websites)):
             return True
-        failed_count = sum(wall >= since_wall for wall in failure_walls)
+        failed_count = sum(wall >= since_wall for wall in failed_walls)
         passed_count = self._count_passes(address, failed_count, now.wall - since_wall, now)
         return _is_most(failed_count, failed_count + passed_count)
 
@@ -173,7 +175,7 @@ class WebsiteResults:
     def _views_by_address(self) -> Mapping[str, Collection[LoadBalancerView]]:
         views_by_address: dict[str, list[LoadBalancerView]] = {}
         for view in self._views.values():
-            for address in {endpoint.address for endpoint in view.config.endpoints}:
+            for address in view.addresses:
                 views_by_address.setdefault(address, []).append(view)
         return views_by_address
 

@@ -30,8 +30,8 @@ with_and_without_agent = pytest.mark.parametrize("is_agent", [True, False])
 with_each_handover = pytest.mark.parametrize("handover", ["stay", "change_leader", "restart"])
 
 
-def website(name, interval_s):
-    servers = [template_endpoint(name, address, interval_s=interval_s) for address in (A, B)]
+def website(name, interval_s, addresses=(A, B)):
+    servers = [template_endpoint(name, address, interval_s=interval_s) for address in addresses]
     checks = checks_before_detection(servers)
     return LoadBalancer(name, checks.checks, Policy(), visits=checks)
 
@@ -42,8 +42,9 @@ class Hoster(NotifyingController):
     Unless the instance ``is_agent``, it knows only the majority's states.
     """
 
-    def __init__(self, is_agent=True, interval_s=INTERVAL_S):
-        super().__init__(*(website(name, interval_s) for name in NAMES))
+    def __init__(self, is_agent=True, interval_s=INTERVAL_S, late_addresses=(A, B)):
+        websites = (website(name, interval_s) for name in NAMES if name != LATE)
+        super().__init__(*websites, website(LATE, interval_s, late_addresses))
         self.is_agent = is_agent
         self.votes = dict.fromkeys(NAMES, UP)
         self.own_results = {}
@@ -140,6 +141,12 @@ def test_name_that_has_passed_since_the_page_pages_again(handover):
     assert not hoster.pages_for(LATE)
     assert hoster.pages_for(STATIC)
     assert hoster.pages[-1]["title"] == f"outage ({STATIC})"
+
+
+def test_name_that_also_fails_on_another_server_pages_again():
+    hoster = Hoster(late_addresses=(A, B, "192.0.2.3")).fail_database()
+    hoster.change_leader()
+    assert hoster.pages_for(LATE)
 
 
 def test_pass_that_only_the_new_leader_has_seen_counts():
