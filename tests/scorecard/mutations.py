@@ -25,7 +25,7 @@ MUTATIONS = {
         "standby/ipv4/12/crash",
     ),
     "presumed-failures": Mutation(
-        "dnslb.sources.prober.scheduling.sample.Sample.presume_failures",
+        "dnslb.sources.prober.scheduling.sample.Sample._presume_failures",
         lambda *_: [],
         "two/ipv4/60/hang",
     ),

@@ -157,3 +157,13 @@ def test_server_that_fails_a_tenth_of_its_requests_is_never_presumed_down():
             sim.pages, (BAD_GATEWAY if rng.random() < 0.1 else PASS_RESULT, 0.01)
         )
         assert names_in_dns(sim.run(0.5)) > 190
+
+
+@pytest.mark.parametrize("outage_s", [12, 12.3, 12.6, 30, 30.3, 30.6])
+def test_end_of_a_shared_outage_presumes_no_server_down(outage_s):
+    sim = settled(200)
+    working_pages = sim.pages_by_due_time()[-20:]
+    sim.fail(sim.pages + sim.other_pages)
+    sim.run(outage_s).faults = dict.fromkeys(sim.pages, (PASS_RESULT, 1.5))
+    del sim.reports[:-1]
+    assert sim.run(10).ever_reported(working_pages) == {UP}

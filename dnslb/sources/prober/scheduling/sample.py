@@ -232,7 +232,7 @@ class Sample:
             self._give_up_on_broken_websites(now)
             return []
         if not self._recovered:
-            return self.presume_failures(now)
+            return [] if has_passed else self._presume_failures(now)
         has_more = bool(self._failed) or any(self._following_websites())
         return [] if has_more and len(self._recovered) < SAMPLE_COUNT else self._go_up(now)
 
@@ -310,10 +310,11 @@ class Sample:
         self._recovered.clear()
         self._working_hosts.clear()
 
-    def presume_failures(self, now: float) -> list[Probe]:
-        """Presume the websites down for which another server has turned out to work."""
-        if not self.is_down or self.is_port_down or self._recovered:
-            return []
+    def _presume_failures(self, now: float) -> list[Probe]:
+        """After a failure, presume the websites down for which another server works.
+
+        At any other time, the passes there could mean that a shared outage has just ended.
+        """
         pass_counts = Counter(
             sibling.monitor.host
             for website in islice(reversed(self._failed), _CONTRASTED_FAILURES_MAX)
