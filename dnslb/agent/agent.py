@@ -60,6 +60,12 @@ def _reindex(values_by_index: Mapping[int, T], report_idxs: Sequence[int | None]
     return {i: values_by_index[j] for i, j in index_pairs if j is not None and j in values_by_index}
 
 
+def _pass_ages_at(report: Report, now_mono: float) -> dict[int, float]:
+    """Return the present ages of a report's passes, in whole milliseconds to keep a POST short."""
+    delay_s = max(now_mono - report.produced_mono, 0.0)
+    return {i: round(age_s + delay_s, 3) for i, age_s in (report.pass_ages_s or {}).items()}
+
+
 class UpstreamSession:
     """The agent's session with one upstream: its monitor list and the votes last posted to it.
 
@@ -80,6 +86,7 @@ class UpstreamSession:
         self._interval_s = interval_s
         self._list_response: MonitorListResponse | None = None
         self._posted_votes: _UpstreamVotes | None = None
+        self._posted_report: Report | None = None
         self._index_cache: tuple[MonitorList, MonitorList, list[int | None]] | None = None
         self._errors_by_operation: dict[str, str] = {}
 
@@ -158,6 +165,8 @@ class UpstreamSession:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
         if self.check_list is None or report is None:
             return False
+        if report.pass_ages_s and self.check_list.is_rich and report is not self._posted_report:
+            return True
         votes = self._votes_for_upstream(self.check_list, report)
         # A complete report without any vote still shows the upstream that this agent is running.
         last_post = self._posted_votes or _UpstreamVotes(bytes(len(votes.votes)), False)
@@ -165,7 +174,7 @@ class UpstreamSession:
             return True
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
-    async def post_votes(self, report: Report | None) -> None:
+    async def post_votes(self, report: Report | None, now_mono: float) -> None:
         """Post all votes, with a blank status for each monitor that has not been checked yet.
 
         Raises `UpstreamError`.
@@ -192,10 +201,12 @@ class UpstreamSession:
             expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
             origins_by_index=_reindex(report.origins, indices) if report else {},
             https_redirects={i for i, index in enumerate(indices) if index in redirects},
+            pass_ages_s=_reindex(_pass_ages_at(report, now_mono), indices) if report else {},
         )
         with self._logging_failures("send reports to"):
             await self.upstream.post_statuses(body, rich=fetched_list.is_rich)
         self._posted_votes = new_post
+        self._posted_report = report
         self.post_count += 1
         log.debug(
             "%s accepted %d check results, %d changed", self.name, len(new_post.votes), len(changes)
@@ -554,7 +565,7 @@ class HealthAgent:
             report = self._latest_report.value
             has_changes = session.has_unposted_results(report)
             if has_changes or self._clock.now().mono >= session.next_post_mono:
-                await session.post_votes(report)
+                await session.post_votes(report, self._clock.now().mono)
                 session.next_post_mono = self._clock.now().mono + self._keep_alive_interval_s
                 await trio.sleep(POST_INTERVAL_S_MIN)
             due_at_mono = min(session.next_sync_mono, session.next_post_mono)

@@ -112,6 +112,8 @@ class MatchedVotes:
     """
     https_redirects: frozenset[int] = frozenset()
     """See `Report.https_redirects`."""
+    pass_ages_s: Mapping[int, float] | None = None
+    """See `Report.pass_ages_s`."""
 
 
 class WireMonitors:
@@ -248,6 +250,7 @@ class WireMonitors:
             },
             origins_by_index={i: r.origin for i, r in results.items() if r.origin is not None},
             https_redirects=frozenset(i for i, r in results.items() if r.redirects_to_https),
+            pass_ages_s={i: r.pass_age_s for i, r in results.items() if r.pass_age_s is not None},
         )
 
 
@@ -431,6 +434,7 @@ def encode_statuses(
     expiries_by_index: Mapping[int, float] = MappingProxyType({}),
     origins_by_index: Mapping[int, OriginNote] = MappingProxyType({}),
     https_redirects: Container[int] = (),
+    pass_ages_s: Mapping[int, float] = MappingProxyType({}),
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 
@@ -448,6 +452,7 @@ def encode_statuses(
                 expires=int(expiries_by_index.get(i, 0)),
                 origin=origins_by_index.get(i),
                 redirects_to_https=votes[i] == UP and i in https_redirects,
+                pass_age_s=pass_ages_s.get(i),
             )
             for id_, i in zip(monitor_list.ids, monitor_list.monitor_indexes, strict=True)
             if i is not None and (votes[i] != UNKNOWN or (is_complete and i in reasons))

@@ -182,6 +182,8 @@ class WireResult(Struct, gc=False, frozen=True, omit_defaults=True):
     """The Unix time at which the server's certificate expires, if that is soon."""
     origin: OriginNote | None = None
     redirects_to_https: bool = False
+    pass_age_s: Annotated[float, Meta(ge=0, le=1e9)] | None = None
+    """How long before the report was sent a passing check started; see `Report.pass_ages_s`."""
 
 
 class WireReport(Struct, frozen=True):

@@ -270,6 +270,7 @@ class AgentPostHandler:
             cert_expiries=match.cert_expiries,
             origins=match.origins_by_index,
             https_redirects=match.https_redirects,
+            pass_ages_s=match.pass_ages_s,
         )
 
 

@@ -96,6 +96,15 @@ async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
     assert (received_report.via, received_report.sent_wall) == ("member a", None)
 
 
+@pytest.mark.parametrize(("sent", "received"), [(None, None), ({}, {}), ({0: 1.5, 1: 2}, {1: 1.5})])
+async def test_passes_are_relayed_for_the_checks_that_both_members_have(
+    autojump_clock: Clock, sent: dict[int, float] | None, received: dict[int, float] | None
+) -> None:
+    own_monitors = MonitorList((MONITOR_3, MONITOR_1), (0, 1))
+    (report,) = await relay_report(make_report("a", pass_ages_s=sent), own_monitors)
+    assert report.pass_ages_s == received
+
+
 @pytest.mark.parametrize("vote", [DOWN, UNKNOWN], ids=["passed before", "unchecked"])
 async def test_presumptions_do_not_count_towards_the_limit_on_messages(
     autojump_clock: Clock, vote: int
@@ -380,7 +389,13 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     reason = Reason("external-redirect", text, 302, text, text, "intermediate-certificate")
     reasons_by_index = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), reason.sanitized())
     largest_report = RelayedReport(
-        "a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons_by_index
+        "a" * 300,
+        bytes(ENDPOINTS_MAX),
+        1.5,
+        1.5,
+        True,
+        reasons_by_index,
+        (15_000,) * ENDPOINTS_MAX,
     )
     for message in (ids_message, largest_report):
         data = peer_messages.encode_peer_message(message)
