@@ -20,6 +20,7 @@ from dnslb.agent.agent import (
 )
 from dnslb.agent.upstream import UpstreamClient
 from dnslb.daemon.alerters.registry import ActiveAlerts
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
@@ -222,6 +223,28 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
             while pipeline.reports[-1].votes != bytes([UP]):
                 receiver.recheck([monitor])
                 await trio.sleep(0.05)
+    nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_pass_of_a_forced_recheck_is_reported_although_the_vote_is_unchanged(
+    pipeline: AgentPipeline, nursery: trio.Nursery
+) -> None:
+    receiver = pipeline.make_receiver()
+    await receiver.open()
+    passes = ReportedPasses()
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as server:
+            monitor = server.monitor(interval_s=3600)
+            nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
+            nursery.start_soon(pipeline.make_agent(f"https://127.0.0.1:{receiver.port}/").run)
+            assert (await pipeline.wait_votes(UP)).pass_ages_s == {}
+            requested_mono = pipeline.clock.now().mono
+            while not passes.has_passed_since(monitor, requested_mono):
+                receiver.recheck([monitor])
+                await trio.sleep(0.05)
+                passes.add_report(pipeline.reports[-1])
+    assert not passes.has_passed_since(monitor, pipeline.clock.now().mono)
     nursery.cancel_scope.cancel()
 
 

@@ -1,0 +1,43 @@
+"""The prober reports passes for a while after a forced recheck, and only real ones."""
+
+from __future__ import annotations
+
+import trio
+from trio.testing import MockClock
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.recent_passes import KEEP_S, WATCH_S
+from tests.sources.prober.prober_harness import REFUSED_RESULT, ProberHarness
+
+RARE = Monitor("tcp", "192.0.2.1", 80, interval_s=3600)
+FREQUENT = Monitor("tcp", "192.0.2.1", 81)
+OTHER_SERVER = Monitor("tcp", "192.0.2.2", 80)
+
+
+async def test_passes_on_the_address_are_reported_after_a_forced_recheck(
+    autojump_clock: MockClock,
+) -> None:
+    harness = ProberHarness(RARE, FREQUENT, OTHER_SERVER)
+    async with harness.run_prober() as prober:
+        await trio.sleep(20)
+        assert harness.last_report.pass_ages_s == {}
+        prober.force_recheck([RARE])
+        await trio.sleep(3)
+        ages_s = harness.last_report.pass_ages_s
+        assert ages_s is not None
+        assert ages_s.keys() == {0, 1}
+        assert 1 < ages_s[0] <= 3
+        await trio.sleep(WATCH_S + KEEP_S + 10)
+        assert harness.last_report.pass_ages_s == {}
+
+
+async def test_failed_check_of_a_monitor_that_is_still_up_is_no_pass(
+    autojump_clock: MockClock,
+) -> None:
+    harness = ProberHarness(RARE)
+    async with harness.run_prober() as prober:
+        await trio.sleep(20)
+        harness.results_by_monitor[RARE] = REFUSED_RESULT
+        prober.force_recheck([RARE])
+        await trio.sleep(3)
+    assert not any(report.pass_ages_s for report in harness.reports)
