@@ -19,12 +19,14 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.vote import Vote
 from tests.config.loading import ConfigLoader
+from tests.doubles.operations import ep, make_lb_view, make_status
 
 ONE_AGENT_SETTINGS = Settings(agents=("m2",))
 THREE_AGENT_SETTINGS = replace(ONE_AGENT_SETTINGS, agents=("m2", "m3", "m1"))
@@ -75,6 +77,30 @@ def make_operator_state(*overrides: Override) -> OperatorState:
     return OperatorState(overrides={override.key: override for override in overrides})
 
 
+def status_with(*overrides: Override) -> Status:
+    return make_status(operator=make_operator_state(*overrides))
+
+
+async def test_failed_endpoints_are_rechecked_first_when_an_override_ends(
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prober = FakeProber()
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
+    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
+    lb = LoadBalancer("www.example.org", tuple(make_endpoint(n, "fra") for n in (1, 2, 3)))
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(lb,))
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
+    sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
+    status = make_status(
+        make_lb_view(lb.name, ep("tcp://192.0.2.3:80"), failing_since={"192.0.2.3": 0.0})
+    )
+    async with trio.open_nursery() as nursery:
+        await nursery.start(sources.run)
+        sources.recheck_ended_overrides(make_operator_state(make_drain("", "site:fra")), status)
+        sources.stop()
+    assert prober.rechecked_hosts == ["192.0.2.3", "192.0.2.1", "192.0.2.2"]
+
+
 async def test_endpoint_is_rechecked_when_its_override_ends(
     loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -99,16 +125,16 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         sources.recheck_ended_overrides(
-            make_operator_state(), make_operator_state(www_drain, site_drain, api_drain)
+            make_operator_state(), status_with(www_drain, site_drain, api_drain)
         )
         assert prober.rechecked_hosts == []
         sources.recheck_ended_overrides(
             make_operator_state(www_drain, site_drain, api_drain),
-            make_operator_state(site_drain, api_drain),
+            status_with(site_drain, api_drain),
         )
         assert prober.rechecked_hosts == ["192.0.2.2"]
         sources.recheck_ended_overrides(
-            make_operator_state(site_drain, api_drain), make_operator_state(api_drain)
+            make_operator_state(site_drain, api_drain), status_with(api_drain)
         )
         assert prober.rechecked_hosts == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()

@@ -44,6 +44,7 @@ from dnslb.model.state.table_rows import (
     HoldReason,
     NewName,
     Reservation,
+    UncheckedRanges,
 )
 from dnslb.model.state.tables import RowChange, Tables
 from dnslb.model.steered_facts import SteeredFacts
@@ -68,6 +69,8 @@ class State(Tables, frozen=True):
     """The released names whose RRsets are to be deleted, each with who requested it."""
     commands: Mapping[str, CommandRecord] = {}
     """The most recent commands, by `command_key`."""
+    unchecked_names: Mapping[str, UncheckedRanges] = {}
+    """By address, the names in which no check has passed since it was cleared."""
 
     # What the controller has decided. Only `RecordDecisions` changes the first four.
     owned: Mapping[RRsetKey, OwnedRRset] = {}

@@ -68,3 +68,13 @@ class AddressOwner:
     """The server that last had an address (`dnslb.daemon.commands.routes.address_owners`)."""
 
     server: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class UncheckedRanges:
+    """The names that await a check on one address (`dnslb.daemon.commands.unchecked`)."""
+
+    added_wall: float = 0.0
+    """When names were last added. It only tells one clear from the next."""
+    ranges: tuple[tuple[str, str], ...] = ()
+    """The first and last name of each range, in sorted order."""

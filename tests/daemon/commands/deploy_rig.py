@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequen
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -16,7 +17,9 @@ from dnslb.daemon.commands.routes.cname_site_checks import CnameSiteChecks
 from dnslb.daemon.commands.routes.cname_targets import CnameTargets
 from dnslb.daemon.commands.routes.machine_routes import MachineRoutes
 from dnslb.daemon.commands.submit import DaemonOperations
+from dnslb.daemon.commands.unchecked.unchecked_names import UncheckedNames
 from dnslb.daemon.observe.event_log import EventLog
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
 from dnslb.errors import StoreError
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
@@ -29,7 +32,7 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 from dnslb.net.watchable import Watchable
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
-from tests.doubles.operations import VERIFIED_ZONE
+from tests.doubles.operations import VERIFIED_ZONE, make_status
 from tests.fake_clock import FakeClock
 
 WEB1, WEB2, MAIL1, MAIL2 = (f"192.0.2.{octet}" for octet in (1, 2, 11, 12))
@@ -40,6 +43,13 @@ TICK_S = 10.0
 def no_routes() -> MachineRoutes:
     """Return the routes of an installation without ``[servers]`` and CNAME records."""
     return MachineRoutes(AddressOwners({}), CnameTargets(pytest.fail), CnameSiteChecks(pytest.fail))
+
+
+def no_unchecked_names(passes: ReportedPasses | None = None) -> UncheckedNames:
+    """Return a tracker that ignores the names of a clear, for tests without a store."""
+    status = Watchable(make_status().awaiting(1))
+    passes = passes or ReportedPasses()
+    return UncheckedNames(status, FakeClock(), passes, pytest.fail, Mock(), lambda: False)
 
 
 def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
@@ -84,6 +94,13 @@ class DeployRig:
         self.zone = replace(VERIFIED_ZONE, confirmed_wall=0.0)
         self.has_views = True
         """Whether the status has the names; if not, they all await their first evaluation."""
+        self.reports_passes = True
+        self.is_leader = True
+        self.requested: list[Monitor] = []
+        """All checks whose passes were requested, in order."""
+        self._queue: dict[Monitor, None] = {}
+        self._passes = ReportedPasses()
+        self._passed_mono: dict[Monitor, float] = {}
         self._votes: dict[Monitor, int] = {}
         self.sim = ControllerSim(settings(), now=self._clock.now())
         if predecessor:
@@ -104,6 +121,9 @@ class DeployRig:
             check_deletion=pytest.fail,
             routes=MachineRoutes(
                 self.owners, CnameTargets(self._look_up), CnameSiteChecks(self._run_check)
+            ),
+            unchecked=UncheckedNames(
+                self.status, self._clock, self._passes, self._request, self, lambda: self.is_leader
             ),
         )
         self.operations.observe_state(self.sim.state)
@@ -128,7 +148,12 @@ class DeployRig:
         votes = bytes(
             UNKNOWN if m in unknown else self._votes.get(m, UP) for m in monitors.monitors
         )
-        self.sim.feed(ReportArrived(Report("a1", monitors, votes, now.mono, now.wall)))
+        report = Report("a1", monitors, votes, now.mono, now.wall)
+        if self.reports_passes:
+            passed = ((monitors.index_of.get(m), at) for m, at in self._passed_mono.items())
+            ages_s = {index: now.mono - at for index, at in passed if index is not None}
+            self._passes.add_report(replace(report, pass_ages_s=ages_s))
+        self.sim.feed(ReportArrived(report))
         views = dict(self.sim.status.loadbalancers)
         for name in self.queued:
             views[name] = replace(views[name], awaits_page_checks=True)
@@ -145,9 +170,12 @@ class DeployRig:
             self.report()
 
     async def fail(self, label: str, *addresses: str) -> None:
-        """Break a site, and let the agent notice."""
+        """Break a site, and let the agent notice. The others are voted up, without a pass."""
         self.broken.update((label, address) for address in addresses)
-        await self._check(self.sim.status.monitors.monitors, 0.0)
+        monitors = self.sim.status.monitors.monitors
+        await trio.sleep(self.check_duration_s * len(monitors))
+        self._votes |= self._results(monitors)
+        self.report()
 
     async def run(
         self, kind: CommandKind, subject: str, timeout_s: float = 40.0, **options: Any
@@ -163,6 +191,7 @@ class DeployRig:
             raise StoreError(self.store_error)
         for change in changes:
             self.sim.state = self.sim.state.apply(change)
+        self.operations.unchecked.use_stored(self.sim.state)
         return self.sim.state
 
     def _submit(self, event: CommandReceived) -> None:
@@ -172,13 +201,33 @@ class DeployRig:
         self.operations.deliver_reply(self.sim.responses_by_ticket[event.ticket])
 
     async def _check(self, monitors: Sequence[Monitor], since_mono: float) -> dict[Monitor, int]:
+        started_mono = self._clock.now().mono
         await trio.sleep(self.check_duration_s * len(monitors))
         if self._find_rejected(monitors):
             await trio.sleep(30)
-        votes = {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
+        votes = self._results(monitors)
         self._votes |= votes
+        self._passed_mono |= {m: started_mono for m in monitors if votes[m] == UP}
         self.report()
         return votes
+
+    def _results(self, monitors: Iterable[Monitor]) -> dict[Monitor, int]:
+        return {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
+
+    def _request(self, monitors: Sequence[Monitor]) -> None:
+        self.requested += monitors
+        self._queue |= dict.fromkeys(monitors)
+
+    async def run_requested_checks(self) -> None:
+        """Run the requested checks one at a time. One that is rejected has no result."""
+        while True:
+            if not self._queue:
+                await trio.sleep(0.1)
+                continue
+            monitor = next(iter(self._queue))
+            if not self._find_rejected([monitor]):
+                await self._check([monitor], 0.0)
+            del self._queue[monitor]
 
     def _find_rejected(self, monitors: Iterable[Monitor]) -> set[Monitor]:
         return {m for m in monitors if (m.path[1:], m.host) in self.rejecting}
@@ -212,6 +261,8 @@ async def leader(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rig.keep_reporting)
         nursery.start_soon(rig.operations.drain_tracker.run)
+        nursery.start_soon(rig.operations.unchecked.run)
+        nursery.start_soon(rig.run_requested_checks)
         nursery.start_soon(rig.owners.run, rig, rig.status, lambda: True)
         await trio.sleep(TICK_S + 1)
         yield rig

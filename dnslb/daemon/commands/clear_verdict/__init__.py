@@ -8,7 +8,8 @@ maintenance.
    the drain, and a plain ``clear`` ends it with a warning.
 2. ``--wait`` succeeds when the server passes in each of its names, and the name servers return the
    new records (`clear_wait`). A name that has `enough` addresses without it, fails on all its
-   servers, or could not be checked in time is reported, but does not fail the command.
+   servers, or could not be checked in time is reported, but does not fail the command. Its checks
+   continue afterwards, as they do without ``--wait`` (`dnslb.daemon.commands.unchecked`).
 3. With ``--wait``, both steps fail if a CNAME's check fails on this server and passes on another
    one (`cleared_cnames`).
 """

@@ -1,21 +1,24 @@
 """Keeps ``clear`` from publishing a server on check results that predate its maintenance.
 
-A server may host thousands of names, so a sample of them stands for the rest. With ``--wait``,
-the rest are checked once the drain has ended (`clear_wait`).
+A server may host thousands of names, so a sample of them stands for the rest. The rest are checked
+once the drain has ended (`dnslb.daemon.commands.unchecked`).
 """
 
 from __future__ import annotations
 
-import math
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import trio
 
 from dnslb.api.text import join_limited, plural
-from dnslb.daemon.commands.routes.affected_records import Record
-from dnslb.daemon.commands.routes.server_comparison import is_failing
+from dnslb.daemon.commands.unchecked.vote_delays import (
+    FRESH_INTERVAL_S,
+    VOTES_WAIT_S,
+    hang_detection_s,
+)
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, is_website_check
 from dnslb.model.checks.monitor import Monitor
@@ -33,10 +36,6 @@ REFRESH_S_MAX = 5.0
 """The longest wait for the checks of endpoints that are down, and may have recovered."""
 REPORT_WAIT_S = 0.1
 """The time allowed for those results to reach the status, and for other agents to report."""
-VOTES_WAIT_S = 5.0
-"""How long to wait for the agents to vote an endpoint down, since they do not report a pass."""
-FRESH_INTERVAL_S = 1.0
-"""The votes on a monitor with at most this interval are recent enough without that wait."""
 SAMPLE_GAP_S = 0.5
 
 CheckMonitors = Callable[[Sequence[Monitor], float], Awaitable[Mapping[Monitor, int]]]
@@ -77,16 +76,18 @@ class ClearEvidence:
         status: Watchable[Status],
         clock: Clock,
         check_monitors: CheckMonitors,
+        passes: ReportedPasses,
         command: Command,
         limit_s: float,
     ) -> None:
         self._status = status
         self._clock = clock
         self._check_monitors = check_monitors
+        self._passes = passes
         self._command = command
         self._limit_s = limit_s
-        self._checked: set[tuple[str, str]] = set()
-        """The targets that have had a check of their own, and were voted up after it."""
+        self.since_mono = clock.now().mono
+        """When the latest sample began. Earlier passes say nothing about the server now."""
         self.returning: list[tuple[str, str]] = []
         """The names and addresses that the clear would publish, at once or when they recover."""
 
@@ -95,22 +96,18 @@ class ClearEvidence:
 
         Returns None then, or when no such name remains. At the time limit, returns the problem.
         """
-        since_mono = self._clock.now().mono
         problem = f"its checks did not finish within {round(self._limit_s, 1):g} s"
         with trio.move_on_after(self._limit_s):
             targets = await self._select(selector)
             # A name that fails during the refresh must still count against the first sample.
             returning = set(await self._returning(targets))
-            # One that recovers later may have failed its check, and be voted up with its server.
-            up_before = set(filter(self._is_up, returning))
-            await self._refresh(targets, since_mono)
+            refreshed = await self._refresh(targets)
             returning.update(await self._returning(targets))
             candidates = [target for target in targets if target in returning]
-            while sample := _sample_each_address(candidates, self._limit_s):
-                await self._wait_for_votes(sample, since_mono, awaits_hangs=self._command.wait)
+            while sample := _sample_each_address(candidates, self._limit_s, refreshed):
+                sample = await self._check_sample(sample, candidates)
                 failures = self._describe_failures(sample)
                 if not failures:
-                    self._checked.update(t.key for t in sample if t in up_before and self._is_up(t))
                     break
                 # Names that are known to pass would make the next sample look better.
                 passed = set(filter(self._is_up, sample))
@@ -121,50 +118,15 @@ class ClearEvidence:
                     break
                 problem = join_limited(failures)
                 await trio.sleep(SAMPLE_GAP_S)
-                since_mono = self._clock.now().mono
+                self.since_mono = self._clock.now().mono
+                refreshed = set()
             self.returning = [t.key for t in targets if self._is_expected_back(t)]
             return None
         return problem
 
-    async def check_each(self, records: Sequence[Record]) -> bool:
-        """Check the records that have had no check of their own; return whether there were any.
-
-        One that is voted down is checked again after it has recovered.
-        """
-        self._checked.difference_update((r.name, r.address) for r in records if is_failing(r))
-        targets = self._unchecked(records)
-        for start in range(0, len(targets), SAMPLE_SIZE):
-            since_mono = self._clock.now().mono
-            batch = targets[start : start + SAMPLE_SIZE]
-            # Checks of earlier batches that hang time out while the last batch waits.
-            is_last = start + SAMPLE_SIZE >= len(targets)
-            await self._wait_for_votes(batch, since_mono, awaits_hangs=is_last)
-            failed = [target for target in batch if self._is_down(target)]
-            self._checked.update(target.key for target in batch if self._is_up(target))
-            if failed:
-                # The name may fail on its other servers too, whose next check can be minutes away.
-                await self._check_monitors(self._monitors_of_names(failed), since_mono)
-        if not self._checked.issuperset(target.key for target in targets):
-            await trio.sleep(SAMPLE_GAP_S)  # Without a majority, the caller repeats the check.
-        return bool(targets)
-
-    def unchecked_names(self, records: Iterable[Record]) -> set[str]:
-        """Return the names that `check_each` has yet to check."""
-        return {target.name for target in self._unchecked(records)}
-
-    def _unchecked(self, records: Iterable[Record]) -> list[_Target]:
-        pending = (
-            record for record in records if (record.name, record.address) not in self._checked
-        )
-        return [_Target.of(r.name, r.endpoints) for r in pending if not is_failing(r)]
-
     def _is_down(self, target: _Target) -> bool:
         lb_view = self._status.value.loadbalancers.get(target.name)
         return lb_view is not None and target.address in lb_view.failing_since
-
-    def _monitors_of_names(self, targets: Iterable[_Target]) -> list[Monitor]:
-        lb_views = (self._status.value.loadbalancers[target.name] for target in targets)
-        return [monitor for lb in lb_views for view in lb.endpoints for monitor in view.monitors]
 
     async def _select(self, selector: str) -> list[_Target]:
         targets = []
@@ -179,16 +141,21 @@ class ClearEvidence:
             await trio.lowlevel.checkpoint()
         return targets
 
-    async def _refresh(self, targets: Sequence[_Target], since_mono: float) -> None:
-        """Check the targets whatever their health, so that those that have recovered count."""
+    async def _refresh(self, targets: Sequence[_Target]) -> set[_Target]:
+        """Check the targets whatever their health, so that those that have recovered count.
+
+        Of the websites, this checks and returns a sample, in which the failed ones go first.
+        """
         explicit_targets = [target for target in targets if not target.is_auto_detected]
         websites = (target for target in targets if target.is_auto_detected)
         sample = _sample_each_address(websites, self._limit_s)
+        sample.sort(key=self._is_down, reverse=True)
         monitors = _monitors_of(explicit_targets + sample)
         timeout_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
         with trio.move_on_after(min(timeout_s, REFRESH_S_MAX, self._limit_s / 2)):
-            await self._check_monitors(monitors, since_mono)
+            await self._check_monitors(monitors, self.since_mono)
         await trio.sleep(REPORT_WAIT_S)
+        return set(sample)
 
     async def _returning(self, targets: Iterable[_Target]) -> list[_Target]:
         returning_targets = []
@@ -230,29 +197,62 @@ class ClearEvidence:
         views = lb_view.endpoints if lb_view else ()
         return [view for view in views if view.endpoint.address == target.address]
 
-    async def _wait_for_votes(
-        self, sample: Sequence[_Target], since_mono: float, *, awaits_hangs: bool
-    ) -> None:
+    async def _check_sample(
+        self, sample: list[_Target], candidates: Sequence[_Target]
+    ) -> list[_Target]:
+        """Check a sample, and return the targets by whose votes the addresses are to be judged.
+
+        The sample may be stuck behind a long queue of other checks, as after a restart. Once half
+        of the time limit has passed, as many results from any of the ``candidates`` replace it.
+        """
+
+        async def use_other_results() -> None:
+            nonlocal sample
+            sizes = Counter(target.address for target in sample)
+            await trio.sleep(self._limit_s / 2)
+            while True:
+                checked = [t for t in candidates if self._has_passed(t) or self._is_down(t)]
+                if sizes <= Counter(target.address for target in checked):
+                    sample = checked
+                    nursery.cancel_scope.cancel()
+                await trio.sleep(SAMPLE_GAP_S)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(use_other_results)
+            await self._wait_for_votes(sample)
+            nursery.cancel_scope.cancel()
+        return sample
+
+    def _has_passed(self, target: _Target) -> bool:
+        return all(self._passes.has_passed_since(m, self.since_mono) for m in target.monitors)
+
+    async def _wait_for_votes(self, sample: Sequence[_Target]) -> None:
         """Check a sample, and give the majority time to vote down what did not pass here.
 
-        With ``awaits_hangs``, that includes the timeouts of checks that only other agents run.
+        With ``--wait``, that includes the timeouts of checks that only other agents run.
         """
         monitors = _monitors_of(sample)
-        own_votes = await self._check_monitors(monitors, since_mono)
+        own_votes = await self._check_monitors(monitors, self.since_mono)
         failed = {monitor for monitor, vote in own_votes.items() if vote == DOWN}
         unchecked = {
             monitor
             for monitor in monitors
             if own_votes.get(monitor, UNKNOWN) == UNKNOWN and monitor.interval_s > FRESH_INTERVAL_S
         }
-        hang_s = max(map(_hang_detection_s, unchecked), default=0.0) if awaits_hangs else 0.0
+        hang_s = max(map(hang_detection_s, unchecked), default=0.0) if self._command.wait else 0.0
         wait_s = min(_turns_s(unchecked) + VOTES_WAIT_S + hang_s, self._limit_s / 2)
         if failed:
             # Other members check only once they learn of the failure, and need as long as we did.
-            wait_s = max(wait_s, VOTES_WAIT_S + self._clock.now().mono - since_mono)
-        unproven = failed | unchecked
+            wait_s = max(wait_s, VOTES_WAIT_S + self._clock.now().mono - self.since_mono)
+
+        def is_decided(_: Status) -> bool:
+            unproven = {
+                m for m in unchecked if not self._passes.has_passed_since(m, self.since_mono)
+            }
+            return not self._counts_on(sample, failed | unproven)
+
         with trio.move_on_after(wait_s):
-            await self._status.wait_value(lambda _: not self._counts_on(sample, unproven))
+            await self._status.wait_value(is_decided)
 
     def _counts_on(self, sample: Iterable[_Target], monitors: set[Monitor]) -> bool:
         """Return whether an endpoint of the sample is voted up, and has one of ``monitors``."""
@@ -278,11 +278,6 @@ def _turns_s(monitors: Iterable[Monitor]) -> float:
     return (max(counts.values(), default=1) - 1) / WEBSITE_REQUESTS_PER_S
 
 
-def _hang_detection_s(monitor: Monitor) -> float:
-    """Return how long an agent needs to vote a hung server down; it runs two checks at a time."""
-    return math.ceil(monitor.fall / 2) * monitor.time_limit_s
-
-
 def _is_in_scope(name: str, lb: str | None) -> bool:
     """Return whether ``--lb`` includes a name. Either of them may lack the provider's suffix."""
     if lb is None:
@@ -298,8 +293,10 @@ def _matches(view: EndpointView, selector: str) -> bool:
     return view.matches_selector(selector) or any(m.url == selector for m in view.monitors)
 
 
-def _sample_each_address(targets: Iterable[_Target], limit_s: float) -> list[_Target]:
-    """Return up to `SAMPLE_SIZE` evenly spaced targets of each address.
+def _sample_each_address(
+    targets: Iterable[_Target], limit_s: float, preferred: Container[_Target] = ()
+) -> list[_Target]:
+    """Return up to `SAMPLE_SIZE` targets of each address: ``preferred`` and evenly spaced ones.
 
     Website checks have a request budget, so their sample is no larger than half of ``limit_s``
     allows. The other half is for redirects and retries.
@@ -310,7 +307,10 @@ def _sample_each_address(targets: Iterable[_Target], limit_s: float) -> list[_Ta
         size = min(len(group), SAMPLE_SIZE)
         if any(target.is_auto_detected for target in group):
             size = min(size, affordable_size)
-        sample += (group[i * len(group) // size] for i in range(size))
+        chosen = [target for target in group if target in preferred][:size]
+        others = [target for target in group if target not in preferred]
+        count = size - len(chosen)
+        sample += chosen + [others[i * len(others) // count] for i in range(count)]
     return sample
 
 

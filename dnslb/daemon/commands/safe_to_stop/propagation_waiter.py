@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.server_names import server_list
+from dnslb.api.text import plural
 from dnslb.daemon.commands.routes.affected_records import (
     Record,
     add_affected_names,
@@ -24,10 +26,12 @@ from dnslb.daemon.commands.routes.affected_records import (
 from dnslb.daemon.commands.routes.cname_site_checks import Findings
 from dnslb.daemon.commands.routes.cname_sites import CnameSite
 from dnslb.daemon.commands.routes.machine_routes import MachineRoutes, Routes
+from dnslb.daemon.commands.routes.server_comparison import names_that_need
 from dnslb.daemon.commands.safe_to_stop import propagation_wait as waiting
 from dnslb.daemon.commands.safe_to_stop.inherited_caches import old_ttl_expiries, with_withdrawals
 from dnslb.daemon.commands.safe_to_stop.steered_caches import steered_records
 from dnslb.daemon.commands.safe_to_stop.wall_clock_steps import WallClockSteps
+from dnslb.daemon.commands.unchecked.unchecked_names import UncheckedNames
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
@@ -49,6 +53,8 @@ LOOKUP_S_MAX = 5.0
 """The time for looking up CNAME targets, at the start and at the end of a drain's wait."""
 REPLY_MARGIN_S = 1.0
 """How long before the timeout the checks end, so that unchecked names do not fail the command."""
+UNCHECKED_POLL_S = 1.0
+"""How often a drain whose TTL has passed looks at the remaining servers' unchecked names."""
 _PARALLEL_RRSETS_MAX = 16
 _OBSTACLES_SHOWN_MAX = 10
 _SLEEP_S_MIN = 0.001
@@ -72,6 +78,7 @@ class WaitSources:
     query_name_servers: QueryNameServers
     get_replaced_instances: Callable[[], Iterable[ReplacedInstance]]
     routes: MachineRoutes
+    unchecked: UncheckedNames
 
 
 class WaitProgress(NamedTuple):
@@ -139,11 +146,19 @@ class PropagationWaiter:
             return await self._wait_for_records(deadline_mono)
         await self._look_up_targets(deadline_mono)
         while not (blocker := await self._wait_for_records(deadline_mono)):
+            if self._awaits_checks(self._current_status()):
+                await trio.sleep(UNCHECKED_POLL_S)
+                continue
             # Much can change during a TTL, so judge the drain again.
             await self._look_up_targets(deadline_mono)
             await self.check_cname_sites(deadline_mono - REPLY_MARGIN_S)
             progress = self.assess()
-            if progress.status.lease and progress.done_boot <= self._sources.clock.now().boot:
+            has_propagated = progress.done_boot <= self._sources.clock.now().boot
+            if (
+                progress.status.lease
+                and has_propagated
+                and not self._awaits_checks(progress.status)
+            ):
                 return self._find_objection(progress.status)
         return blocker
 
@@ -173,10 +188,42 @@ class PropagationWaiter:
         )
         return self._sources.routes.cname_sites(status, pairs)
 
+    def _awaits_checks(self, status: Status) -> bool:
+        """Return whether the pending checks of cleared servers can still change the result."""
+        if self._command.is_confirmed or self.describe_need(status):
+            return False
+        return bool(self.describe_unchecked(status))
+
+    def describe_unchecked(self, status: Status) -> str:
+        """Return which checks must finish before the drained server may stop; "" if none.
+
+        Those of a drained address count only where it seems to be needed, as it may fail too.
+        """
+        unchecked = self._sources.unchecked
+        records = [record for record in affected_records(status, self.reply) if record.endpoints]
+        needing_names = set(names_that_need(records))
+        pairs = {
+            (record.name, address)
+            for record in records
+            if record.lb_view is not None
+            for address in record.lb_view.addresses
+            if address not in record.lb_view.excluded or record.name in needing_names
+            if unchecked.is_awaited(record.name, address)
+        }
+        if not pairs:
+            return ""
+        servers = server_list(sorted({a for _, a in pairs}), status.server_by_address, 3)
+        return f"{plural(len({name for name, _ in pairs}), 'name')} still to check on {servers}"
+
+    def describe_need(self, status: Status) -> str:
+        """Return which names need the drained server, by its latest checks; "" if none does."""
+        is_awaited = self._sources.unchecked.is_awaited
+        records = affected_records(status, self.reply)
+        return waiting.describe_need(r for r in records if not is_awaited(r.name, r.address))
+
     def _find_objection(self, status: Status) -> str | None:
         """Return why a server that clients no longer get must keep running, or None."""
-        need = waiting.describe_need(affected_records(status, self.reply))
-        need = need or waiting.describe_cname_need(self._cname_findings)
+        need = self.describe_need(status) or waiting.describe_cname_need(self._cname_findings)
         if not need or self._command.is_confirmed:
             return None
         return f"do not stop {self._command.subjects[0]}: {need}, or repeat it with --yes"

@@ -13,6 +13,7 @@ from trio.testing import MockClock
 
 from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import CommandReceived, RespondToCommand
 from dnslb.model.balancers.auto_checks import (
     WEBSITE_REQUESTS_PER_S,
@@ -25,8 +26,8 @@ from dnslb.model.operator_commands import Command, CommandReply, OperatorState, 
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
-from dnslb.sources.prober.result import RETRY_RESULT, CheckResult
-from tests.daemon.commands.deploy_rig import no_routes
+from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, CheckResult
+from tests.daemon.commands.deploy_rig import no_routes, no_unchecked_names
 from tests.doubles.operations import ep, make_lb_view, make_status
 from tests.fake_clock import FakeClock
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, B
@@ -56,14 +57,18 @@ class DrainedServer(ProberHarness):
         self.check_duration_s = 0.005
         self.vote_delay_s = 0.0
         self.is_remote_agent = False
+        self.reports_passes = True
         self.down_after_ends_wall: float | None = None
         self.up_count_at_clear: int | None = None
         self.waited_s = 0.0
+        self._passes = ReportedPasses()
         self._status = Watchable(make_status())
 
     async def deliver(self, report: Report) -> None:
         await trio.sleep(self.vote_delay_s)
         await super().deliver(report)
+        if self.reports_passes:
+            self._passes.add_report(report)
         lb_views = {}
         overrides = {}
         for name, page, vote in zip(self.names, self.pages, self._votes_in(report), strict=True):
@@ -94,11 +99,13 @@ class DrainedServer(ProberHarness):
 
     async def _check(self, monitors: Sequence[Monitor], since_mono: float) -> dict[Monitor, int]:
         if self.is_remote_agent:
-            self.prober.recheck(monitors)
+            self.prober.force_recheck(monitors)
             return {}
         return await self.prober.recheck_and_wait(monitors, since_mono)
 
-    async def clear(self, timeout_s: float = 30.0, **options: Any) -> CommandReply:
+    async def clear(
+        self, timeout_s: float = 30.0, *, wait: bool = True, **options: Any
+    ) -> CommandReply:
         began_at = trio.current_time()
 
         def accept(event: CommandReceived) -> None:
@@ -108,9 +115,18 @@ class DrainedServer(ProberHarness):
 
         unused = [pytest.fail] * 4
         operations = DaemonOperations(
-            self._status, EventLog(), FakeClock(), accept, self._check, *unused, no_routes()
+            self._status,
+            EventLog(),
+            FakeClock(),
+            accept,
+            self._check,
+            *unused,
+            no_routes(),
+            no_unchecked_names(self._passes),
         )
-        return await operations.perform(Command("clear", (A,), "kim", **options), timeout_s)
+        return await operations.perform(
+            Command("clear", (A,), "kim", wait=wait, **options), timeout_s
+        )
 
 
 @asynccontextmanager
@@ -126,7 +142,7 @@ async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     autojump_clock: MockClock,
 ) -> None:
     async with drained_server(60) as server:
-        assert (await server.clear()).sentences == ("cleared",)
+        assert (await server.clear()).sentences[0] == "cleared"
     assert server.requested_pages == server.pages[::3]
     assert server.waited_s < 20 / WEBSITE_REQUESTS_PER_S
 
@@ -136,7 +152,7 @@ async def test_sample_fits_the_request_budget_of_a_short_timeout(
     autojump_clock: MockClock, timeout_s: float, sample_size: int
 ) -> None:
     async with drained_server(60) as server:
-        assert (await server.clear(timeout_s)).sentences == ("cleared",)
+        assert (await server.clear(timeout_s)).sentences[0] == "cleared"
     assert len(server.requested_pages) == sample_size
 
 
@@ -146,7 +162,7 @@ async def test_another_sample_follows_if_more_than_a_tenth_failed(
 ) -> None:
     async with drained_server(60) as server:
         server.fail(server.pages[::15][:broken_count])
-        assert (await server.clear(60.0)).sentences == ("cleared",)
+        assert (await server.clear(60.0)).sentences[0] == "cleared"
     assert len(set(server.requested_pages)) == 20 * sample_count
     assert server.up_count_at_clear == 60 - broken_count
 
@@ -190,7 +206,7 @@ async def test_failure_that_is_only_retried_does_not_count_as_a_result(
 async def test_stopped_server_is_cleared_at_once(autojump_clock: MockClock) -> None:
     async with drained_server(45) as server:
         server.fail([PORT, *server.pages], REFUSED_RESULT)
-        assert (await server.clear()).sentences == ("cleared",)
+        assert (await server.clear()).sentences[0] == "cleared"
     assert server.waited_s < 0.5
 
 
@@ -229,7 +245,7 @@ async def test_failed_server_stays_drained_while_down_after_would_publish_it(
 async def test_other_names_do_not_hold_up_a_clear_of_one_name(autojump_clock: MockClock) -> None:
     async with drained_server(45) as server:
         server.fail(server.pages[1:])
-        assert (await server.clear(lb="S000.example.org.")).sentences == ("cleared",)
+        assert (await server.clear(lb="S000.example.org.")).sentences[0] == "cleared"
     assert server.requested_pages == server.pages[:1]
 
 
@@ -239,7 +255,7 @@ async def test_server_that_another_job_keeps_drained_needs_no_sample(
     async with drained_server(1) as server:
         server.fail(server.pages, NO_RESPONSE)
         reply = await server.clear(5.0, keep_others=True, reason="backup")
-    assert reply.sentences == ("cleared",)
+    assert reply.sentences[0] == "cleared"
 
 
 @pytest.mark.parametrize("timeout_s", [30.0, 60.0])
@@ -253,11 +269,49 @@ async def test_wait_outlasts_a_hanging_check_of_a_standalone_agent(
     assert server.up_count_at_clear == 0
 
 
-@pytest.mark.parametrize(("wait", "waited_s"), [(False, 7.4), (True, 17.4)])
-async def test_only_clear_with_wait_gives_standalone_agents_the_time_for_a_hang(
+@pytest.mark.parametrize(("wait", "waited_s"), [(False, 3.1), (True, 17.4)])
+async def test_only_clear_with_wait_gives_agents_without_passes_the_time_for_a_hang(
     autojump_clock: MockClock, wait: bool, waited_s: float
 ) -> None:
     async with drained_server(5) as server:
         server.is_remote_agent = True
+        server.reports_passes = False
         assert (await server.clear(60.0, wait=wait)).ok
     assert server.waited_s == pytest.approx(waited_s, abs=0.5)
+
+
+async def test_passes_of_a_standalone_agent_end_the_wait_for_its_votes(
+    autojump_clock: MockClock,
+) -> None:
+    async with drained_server(5) as server:
+        server.is_remote_agent = True
+        assert (await server.clear(60.0)).ok
+    assert 2 < server.waited_s < 5
+
+
+@pytest.mark.parametrize("is_remote_agent", [False, True])
+@pytest.mark.parametrize("result", [PASS_RESULT, BAD_GATEWAY, NO_RESPONSE])
+async def test_clear_without_wait_returns_within_ten_seconds(
+    autojump_clock: MockClock, result: CheckResult | None, is_remote_agent: bool
+) -> None:
+    async with drained_server(40) as server:
+        server.is_remote_agent = is_remote_agent
+        server.fail(server.pages, result)
+        with trio.fail_after(9.5):
+            reply = await server.clear(600.0, wait=False)
+    assert reply.ok
+    if result is not None and result.healthy:
+        assert reply.sentences == ("cleared",)
+
+
+async def test_other_passes_replace_a_sample_that_never_gets_its_turn(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def check_other_names(monitors: Sequence[Monitor], since_mono: float) -> None:
+        server.prober.force_recheck([PORT, *server.pages[1::3]])
+        await trio.sleep_forever()
+
+    async with drained_server(60) as server:
+        monkeypatch.setattr(server, "_check", check_other_names)
+        assert (await server.clear(60.0)).ok
+    assert 24 < server.waited_s < 30

@@ -95,7 +95,7 @@ async def test_unchecked_names_are_counted_and_do_not_fail_the_clear(
         rig.check_duration_s = 10.0
         reply = await rig.run("clear", "web1", 28.0)
     assert reply.ok
-    assert reply.sentences[-2] == "--timeout left no time to check 2 names"
+    assert reply.sentences[-2].startswith("--timeout left no time to check 2 names; ")
 
 
 async def test_website_that_rejects_its_checks_until_the_timeout_fails_the_clear(
@@ -145,4 +145,4 @@ async def test_name_that_awaits_its_first_majority_counts_as_unchecked(
         rig.queued = {"shop.example.org"}
         reply = await rig.run("clear", "web1", 3.0)
     assert reply.ok
-    assert reply.sentences[-2] == "--timeout left no time to check 1 name"
+    assert reply.sentences[-2].startswith("--timeout left no time to check 1 name; ")

@@ -36,7 +36,7 @@ from dnslb.verify.dns_query import Answer, NameServer, Question, Records
 from dnslb.verify.periodic import DnsVerifier
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ZoneServers
-from tests.daemon.commands.deploy_rig import no_routes
+from tests.daemon.commands.deploy_rig import no_routes, no_unchecked_names
 from tests.doubles.operations import (
     VERIFIED_ZONE,
     FakeOperations,
@@ -125,6 +125,7 @@ class WaitRig:
             FakeOperations(status).forecast,
             pytest.fail,
             no_routes(),
+            no_unchecked_names(),
         )
 
     async def _check_endpoints(self, monitors: object, since_mono: float) -> dict[Any, int]:

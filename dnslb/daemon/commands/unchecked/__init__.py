@@ -1,0 +1,15 @@
+"""Checks a cleared server in each of its names, however long that takes (`drains.md` 8.8).
+
+``clear`` publishes a server after a sample, so its other names are up only by results from before
+the maintenance, or because they followed the server. They are *unchecked* until an agent reports a
+pass of their own. ``clear --wait`` waits for them as long as it may, and another server is not safe
+to stop while any are left.
+
+| an unchecked name that | is | and ends when |
+|---|---|---|
+| is voted down | requested once, before the others; nobody waits for it | it is no longer down |
+| is not voted down | requested a few at a time; *awaited* | it has passed, or no pass can be expected |
+
+`backlog` holds these rules for one address. `unchecked_names` applies them on every member, so that
+each asks its own agents, and a new leader can continue. The leader stores the names (`name_ranges`).
+"""
