@@ -46,7 +46,10 @@ CAUSES = {
     ),
     "late-names": "Names that are found minutes into an outage open another incident.",
     "redirect-503": "A 503 right after a redirect is taken for a limiter's, and is checked again.",
-    "clear-unchecked": "`clear --wait` succeeds although its timeout left most names unchecked.",
+    "clear-unchecked": (
+        "`clear` publishes a broken website that it had no time to check. The next drain applies "
+        "at once, so the website is down until its check stops the loop."
+    ),
     "clear-stale": (
         "`clear --wait` times out before it has rechecked all websites that failed during the "
         "application's restart."

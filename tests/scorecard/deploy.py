@@ -64,7 +64,10 @@ class DeployLoop:
     async def _run_step(self, command: str, server: int) -> bool:
         """Run a command of the loop, and return whether it succeeded."""
         started_at = self._simulation.elapsed_s
-        code, output = await self._dnslbctl(f"{command} web{server} {FLAGS_BY_COMMAND[command]}")
+        flags = FLAGS_BY_COMMAND[command]
+        if command == "clear" and not self._case.event.clear_waits:
+            flags = JOB_FLAGS
+        code, output = await self._dnslbctl(f"{command} web{server} {flags}")
         ended_at = self._simulation.elapsed_s
         self._steps.append(Step(command, server, started_at, ended_at, code, output))
         return code == 0

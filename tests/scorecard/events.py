@@ -26,6 +26,8 @@ class Event(NamedTuple):
     """How long an event lasts in which nothing happens."""
     release: str = ""
     """healthy or broken, if the operator deploys one. Its changes depend on the commands' times."""
+    clear_waits: bool = True
+    """Whether the deploy's ``clear`` has ``--wait``, as in the manual."""
 
     @property
     def duration_s(self) -> float:
@@ -122,6 +124,8 @@ def unpaired_events(server_count: int) -> dict[str, Event]:
         "shared-300": Event(_fail(every, "error", for_s=300)),
         "deploy": Event([], cause_count=0, release="healthy"),
         "broken-deploy": Event([], release="broken"),
+        "no-wait-deploy": Event([], cause_count=0, release="healthy", clear_waits=False),
+        "broken-no-wait-deploy": Event([], release="broken", clear_waits=False),
     }
 
 

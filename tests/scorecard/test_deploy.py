@@ -88,6 +88,12 @@ def test_clear_must_keep_to_its_timeout(duration_s, faults):
     assert faults_of("deploy", [*LOOP[:-1], last_step]) == faults
 
 
+@pytest.mark.parametrize(("duration_s", "faults"), [(10, ()), (10.5, ("late-exit",))])
+def test_clear_without_wait_must_return_within_ten_seconds(duration_s, faults):
+    last_step = LOOP[-1]._replace(ended_at=LOOP[-1].started_at + duration_s)
+    assert faults_of("no-wait-deploy", [*LOOP[:-1], last_step]) == faults
+
+
 @pytest.mark.parametrize(("returned_at", "faults"), [(170, ()), (169, ("wrong-answer",))])
 def test_clients_are_judged_by_what_the_release_did(returned_at, faults):
     changes = [Change(61, (1,), "error", "s1"), Change(200, (1,), "up", "s1")]
