@@ -184,3 +184,11 @@ def test_first_round_is_not_slowed_down_by_a_cpu_shortage_while_it_waits() -> No
             sim.run(0.2).schedule.record_cpu_wait(0.2, sim.now)
     assert sim.schedule.throttle.is_active
     assert sim.is_report_complete()
+
+
+@pytest.mark.slow
+def test_forced_rechecks_have_the_pace_of_a_first_start() -> None:
+    sim = HostingSim(name_count=900, interval_s=1280.0).started().run(5)
+    for page in sim.pages:
+        sim.schedule.force_recheck(page, sim.now)
+    assert 80 <= sim.run(20).request_count(sim.pages) <= 101

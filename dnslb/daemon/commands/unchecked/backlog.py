@@ -92,7 +92,9 @@ class Backlog:
         elif not self._passes.has_reporter(now_mono):
             return now_mono >= entry.since_mono + max(map(silence_s, monitors))
         waited_s = now_mono - max(entry.awaited_mono, self._progress_mono)
-        return waited_s > PATIENCE_S and waited_s > PATIENCE_S + max(map(hang_detection_s, monitors))
+        return waited_s > PATIENCE_S and waited_s > PATIENCE_S + max(
+            map(hang_detection_s, monitors)
+        )
 
     def _working_views(self, lb: LoadBalancerView) -> list[EndpointView]:
         """Return the address's endpoints, without those of a priority at which it is down."""
@@ -110,7 +112,9 @@ class Backlog:
             if not entry.is_failing:
                 entry.awaited_mono = min(entry.awaited_mono, now_mono)
             endpoints = status.loadbalancers[name].endpoints
-            monitors = (m for e in endpoints if e.endpoint.address == self.address for m in e.monitors)
+            monitors = (
+                m for e in endpoints if e.endpoint.address == self.address for m in e.monitors
+            )
             yield [m for m in monitors if self._needs_check(m, entry)]
 
     def _needs_check(self, monitor: Monitor, entry: Entry) -> bool:

@@ -271,8 +271,7 @@ class Sample:
     def _record_pass(self, website: Probe, old_state: VoteState, now: float) -> None:
         if website in self._failed:
             self._worked_at = max(self._worked_at, website.check.started_at)
-            self._results.clear()
-            self._passes_in_a_row = SETTLING_PASS_COUNT
+            self._start_counting_again()
             if self._recovered and _follows_recovery(website):
                 website.adopt_recovery(now)  # The passes before it are its confirmation.
             self._recovered.add(website)
@@ -280,13 +279,17 @@ class Sample:
             if website.vote.value == UP:
                 self._recheck_broken_websites(_RECHECKS_PER_RECOVERY)
         else:
-            self._passes_in_a_row += 1
             if old_state in FAILING_STATES:
-                self._results.clear()  # A server that passes a retry is unstable, not down.
+                self._start_counting_again()  # A server that passes a retry is unstable, not down.
             else:
+                self._passes_in_a_row += 1
                 self._results.append(None)
             if self.is_down and (self._recovered or not self._failed):
                 self._recovered.add(website)
+
+    def _start_counting_again(self) -> None:
+        self._results.clear()
+        self._passes_in_a_row = SETTLING_PASS_COUNT
 
     def _give_up_on_broken_websites(self, now: float) -> None:
         """Stop retrying the websites whose failure has turned out not to be their server's."""
@@ -305,8 +308,7 @@ class Sample:
     def _change(self, now: float, *, is_down: bool) -> None:
         self.is_down = is_down
         self._changed_at = now
-        self._results.clear()
-        self._passes_in_a_row = SETTLING_PASS_COUNT
+        self._start_counting_again()
         self._recovered.clear()
         self._working_hosts.clear()
 

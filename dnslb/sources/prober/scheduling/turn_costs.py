@@ -34,7 +34,7 @@ def size_budget(budget: RequestBudget, probes: Sequence[Probe]) -> None:
 
 def take_first_turn(probe: Probe, website: Website, now: float) -> None:
     """Take the turn for the first request of a check that starts now."""
-    website.budget.take_turn(now, is_first_check=not probe.has_result)
+    website.budget.take_turn(now, is_first_check=probe.lacks_first_result)
     probe.is_hurried = now < website.budget.admitted_at + PAUSE_S
     probe.request_count = 1
 
@@ -55,7 +55,7 @@ def take_redirect_turn(probe: Probe, website: Website, now: float) -> float:
     )
     needs_pause = is_limited or website.is_rejected or _is_confirming_503(probe)
     earliest_at = now + PAUSE_S if needs_pause else now
-    return budget.take_turn(earliest_at, is_first_check=not probe.has_result)
+    return budget.take_turn(earliest_at, is_first_check=probe.lacks_first_result)
 
 
 def _is_confirming_503(probe: Probe) -> bool:

@@ -55,7 +55,9 @@ def requested_labels(rig: DeployRig) -> list[str]:
 
 
 @pytest.mark.parametrize("wait", [False, True])
-async def test_drain_applies_at_once_but_waits_for_the_unchecked_names(autojump_clock: MockClock, wait: bool) -> None:
+async def test_drain_applies_at_once_but_waits_for_the_unchecked_names(
+    autojump_clock: MockClock, wait: bool
+) -> None:
     async def drain() -> None:
         reply = await rig.run("drain", "web2", 600.0)
         assert reply.sentences[-1] == "web2: safe to stop"
@@ -79,7 +81,9 @@ async def test_drain_applies_at_once_but_waits_for_the_unchecked_names(autojump_
 
 
 @pytest.mark.parametrize("label", [LABELS[15], LAST])
-async def test_drain_fails_once_a_website_works_only_on_the_drained_server(autojump_clock: MockClock, label: str) -> None:
+async def test_drain_fails_once_a_website_works_only_on_the_drained_server(
+    autojump_clock: MockClock, label: str
+) -> None:
     async with drained_web1() as rig:
         rig.broken.add((label, WEB1))
         assert (await rig.run("clear", "web1", 10.0)).ok
@@ -108,7 +112,8 @@ async def test_drain_that_times_out_reports_the_progress(autojump_clock: MockClo
 
 
 @pytest.mark.parametrize(("server", "is_confirmed"), [("web1", False), ("web2", True)])
-async def test_drain_of_the_same_server_or_with_yes_does_not_wait(autojump_clock: MockClock, server: str, is_confirmed: bool
+async def test_drain_of_the_same_server_or_with_yes_does_not_wait(
+    autojump_clock: MockClock, server: str, is_confirmed: bool
 ) -> None:
     async with drained_web1() as rig:
         await rig.run("clear", "web1", wait=False)
@@ -116,7 +121,9 @@ async def test_drain_of_the_same_server_or_with_yes_does_not_wait(autojump_clock
         assert stored_labels(rig)
 
 
-async def test_failed_websites_are_requested_first_and_the_others_a_few_at_a_time(autojump_clock: MockClock) -> None:
+async def test_failed_websites_are_requested_first_and_the_others_a_few_at_a_time(
+    autojump_clock: MockClock,
+) -> None:
     async with leader(*WEBSITES) as rig:
         await rig.run("drain", "web1", wait=False)
         await rig.fail(LAST, WEB1)
@@ -129,7 +136,9 @@ async def test_failed_websites_are_requested_first_and_the_others_a_few_at_a_tim
     assert [monitor.path[1:] for monitor in rig.requested].count(LAST) == 1
 
 
-async def test_website_that_follows_its_recovered_server_is_still_unchecked(autojump_clock: MockClock) -> None:
+async def test_website_that_follows_its_recovered_server_is_still_unchecked(
+    autojump_clock: MockClock,
+) -> None:
     async with leader(*WEBSITES) as rig:
         await rig.run("drain", "web1", wait=False)
         await rig.fail(LAST, WEB1)
@@ -153,7 +162,9 @@ async def test_next_leader_continues_with_the_stored_names(autojump_clock: MockC
         assert not second.sim.state.unchecked_names
 
 
-async def test_follower_requests_the_stored_names_and_stores_nothing(autojump_clock: MockClock) -> None:
+async def test_follower_requests_the_stored_names_and_stores_nothing(
+    autojump_clock: MockClock,
+) -> None:
     async with drained_web1() as first:
         await first.run("clear", "web1", wait=False)
     async with leader(*WEBSITES) as follower:
@@ -179,7 +190,9 @@ async def test_names_are_stored_once_the_store_works_again(autojump_clock: MockC
 
 
 @pytest.mark.parametrize("remaining", [[], [website(LAST, WEB2)]], ids=["name", "address"])
-async def test_removed_name_or_address_is_dropped(autojump_clock: MockClock, remaining: list[LoadBalancer]) -> None:
+async def test_removed_name_or_address_is_dropped(
+    autojump_clock: MockClock, remaining: list[LoadBalancer]
+) -> None:
     async with leader(*WEBSITES) as rig:
         await rig.fail(LAST, WEB1)
         await rig.run("drain", "web1", wait=False)
@@ -191,7 +204,9 @@ async def test_removed_name_or_address_is_dropped(autojump_clock: MockClock, rem
         assert not rig.sim.state.unchecked_names
 
 
-async def test_agents_that_cannot_report_passes_get_only_the_time_to_vote_down(autojump_clock: MockClock) -> None:
+async def test_agents_that_cannot_report_passes_get_only_the_time_to_vote_down(
+    autojump_clock: MockClock,
+) -> None:
     async with leader(*WEBSITES) as rig:
         rig.reports_passes = False
         await trio.sleep(60)
@@ -201,7 +216,9 @@ async def test_agents_that_cannot_report_passes_get_only_the_time_to_vote_down(a
         assert (await rig.run("drain", "web2", 10.0)).ok
 
 
-async def test_website_that_neither_passes_nor_fails_does_not_block_for_ever(autojump_clock: MockClock) -> None:
+async def test_website_that_neither_passes_nor_fails_does_not_block_for_ever(
+    autojump_clock: MockClock,
+) -> None:
     async with leader(*WEBSITES) as rig:
         await rig.run("drain", "web1", wait=False)
         rig.rejecting.add((LAST, WEB1))
