@@ -49,6 +49,7 @@ def make_state(version: int, *labels: str) -> State:
         "zone_locations": f"location {version}",
         "zone_holders": ZoneHolder(f"provider {version}"),
         "released_addresses": (ReleasedAddress("www", address, 60, 2.0),),
+        "unchecked_names": table_rows.UncheckedRanges(version, (("a", "b"),)),
         "hold_reasons": table_rows.HoldReason((address,)),
         "emptied_names": table_rows.EmptiedName(),
         "active_names": table_rows.ActiveName(version),

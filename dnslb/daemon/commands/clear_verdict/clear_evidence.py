@@ -211,7 +211,7 @@ class ClearEvidence:
             sizes = Counter(target.address for target in sample)
             await trio.sleep(self._limit_s / 2)
             while True:
-                checked = [t for t in candidates if self._has_passed(t) or self._is_down(t)]
+                checked = [t for t in candidates if self._has_passed(t) or not self._is_up(t)]
                 if sizes <= Counter(target.address for target in checked):
                     sample = checked
                     nursery.cancel_scope.cancel()

@@ -5,11 +5,11 @@ the maintenance, or because they followed the server. They are *unchecked* until
 pass of their own. ``clear --wait`` waits for them as long as it may, and another server is not safe
 to stop while any are left.
 
-| an unchecked name that | is | and ends when |
-|---|---|---|
-| is voted down | requested once, before the others; nobody waits for it | it is no longer down |
-| is not voted down | requested a few at a time; *awaited* | it has passed, or no pass can be expected |
+- An unchecked name that is voted down is requested once, before the others. Nobody waits for it.
+- The others are *awaited*, and requested a few at a time, until they have passed or no pass can be
+  expected.
 
 `backlog` holds these rules for one address. `unchecked_names` applies them on every member, so that
-each asks its own agents, and a new leader can continue. The leader stores the names (`name_ranges`).
+each asks its own agents, and a new leader can continue. The leader stores the names
+(`name_ranges`).
 """

@@ -293,11 +293,13 @@ class Sample:
 
     def _give_up_on_broken_websites(self, now: float) -> None:
         """Stop retrying the websites whose failure has turned out not to be their server's."""
+        if not self._failed:
+            self._recovered.clear()
+        if self._recovered:
+            return  # Each gets one more check first.
         for website in list(self._failed):
             if website not in self._results and now >= website.vote.changed_at + NEW_FAILURE_S:
                 self._mark_broken(website)
-        if not self._failed:
-            self._recovered.clear()
 
     def _mark_broken(self, website: Probe) -> None:
         del self._failed[website]
