@@ -80,7 +80,7 @@ def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns
         if not _has_no_healthy_server(lbs[failure["name"]])
     ]
     if not failed_in_dns["names"]:
-        # Only the watchdog counts addresses that were removed or have never passed their check.
+        # Only the watchdog counts addresses that were removed or fail an unproven check.
         alerts = (alert for alert in status.attention if alert.subject in lbs)
         failures = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts.failed]
     if not failures:

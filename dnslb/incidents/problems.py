@@ -424,8 +424,8 @@ def _as_repeated_outages(problem: Problem, view: LoadBalancerView) -> Problem:
 def _with_never_passed_servers(problem: Problem, view: LoadBalancerView | None) -> Problem:
     """Return a blocked failover with its addresses as the causes, if they have never passed.
 
-    They count as unknown, so no outage links the names, which the first checks reach in turn. A
-    name without a healthy address needs a page of its own.
+    They may count as unknown, and then no outage links the names, which the first checks reach in
+    turn. A name without a healthy address needs a page of its own.
     """
     failed = problem.alert.facts.failed
     if problem.root.kind != Kind.FAILOVER_BLOCKED or view is None or not failed:

@@ -251,7 +251,6 @@ END
 systemctl daemon-reload && systemctl start dnslb
 """)
         wait_for(lambda: all(api.history for api in apis))
-        # A failure before the existing records are adopted would be held for approval.
         ready_texts = (" 3 healthy\n", "6 addresses in the zone")
         wait_for(lambda: all(text in host.run("dnslbctl status") for text in ready_texts))
         host.run(f"systemctl stop web-{IP_B}")

@@ -366,7 +366,7 @@ class AlertOracle:
         elif (failed_at := self._others_failed_at(copy, bounds, unknown_entries_by_value)) < NEVER:
             yield OverdueProblem(copy, "all-unknown"), max(certain_at, failed_at), limit_s
         for address, entry in unknown_entries_by_value.items():
-            is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
+            is_checked = entry.is_listed and balancer.trusted_from(entry) < NEVER
             is_serving = is_checked and address in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
                 yield (
@@ -496,8 +496,23 @@ class AlertOracle:
             return False
         if alert["kind"] in ("zone-error", "zone-errors") and self._has_zone_recovered(copies):
             return False
+        if alert["kind"] in ("degraded", "outage") and any(map(self._never_passed_on_most, copies)):
+            return True
         obstacles = self._oracle.obstacle_tracker
         return obstacles.justifies_alert(alert["kind"], copies) or self.awaits_zone_read(alert)
+
+    def _never_passed_on_most(self, copy: ProviderCopy) -> bool:
+        """Return whether most addresses may have left DNS without ever passing (rule 4.14)."""
+        once_published = self._oracle.history(copy).published_at_by_address
+        entries = copy.balancer.listed_entries
+        lost = [
+            entry
+            for entry in entries
+            if entry.value in once_published and not entry.has_passed
+            if self._truth.servers[entry.server].failure_count
+        ]
+        is_most_of_ipv4 = 2 * sum(e.is_ipv4 for e in lost) > sum(e.is_ipv4 for e in entries)
+        return is_most_of_ipv4 or 2 * len(lost) > len(entries)
 
     def _is_stranded(self, copy: ProviderCopy) -> bool:
         """Return whether a rival claims an undeclared name whose addresses in DNS are all down.

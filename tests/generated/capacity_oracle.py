@@ -110,7 +110,7 @@ class CapacityOracle:
         failed_count = sum(
             down_from.get(entry.value, now) < now
             for entry in balancer.listed_entries
-            if entry.has_passed or not balancer.uses_auto_check
+            if balancer.trusted_from(entry) < now
         )
         return 2 * failed_count > len(balancer.listed_entries)
 

@@ -22,7 +22,7 @@ SLACK_S = 2
 AUTO_DETECTION_S = 25
 """Auto-detection waits for each server to respond, or to time out twice.
 
-Row: "the address has never passed its auto-detected check".
+Row: "the auto-detected check is unproven for the address".
 """
 FAILURE_STORE_INTERVAL_S = 2
 """How much of `down-after` a restart may lose (rule 4.15). Row: "`down-after`"."""
@@ -161,8 +161,7 @@ class ExpectationModel:
                     truth.servers[server].failure_count for server in balancer.entries_by_server
                 )
                 self._all_down_until[fqdn] = now + 10 + flap_damping_s(failure_count) + SLACK_S
-            if balancer.uses_auto_check:
-                self._record_passed_checks(balancer)
+            self._record_passed_checks(balancer)
         return bounds_by_name
 
     # ---------------------------------------------------------------------------------- detection
@@ -244,7 +243,8 @@ class ExpectationModel:
         for entry in balancer.listed_entries:
             if not entry.has_passed and not entry.override_kind:
                 usable_from = self.usable_from(balancer, entry)
-                entry.has_passed = self.truth.now() > max(detected_at, usable_from)
+                if self.truth.now() > max(detected_at, usable_from):
+                    entry.passed_at = self.truth.now()
 
     # -------------------------------------------------------------------------------- one address
 
@@ -289,10 +289,7 @@ class ExpectationModel:
         return start_time, wait_s
 
     def unusable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
-        unusable_times = [NEVER]
-        # Row: "the address has never passed its auto-detected check".
-        if entry.has_passed or not balancer.uses_auto_check:
-            unusable_times.append(self._down_from(balancer, entry))
+        unusable_times = [max(self._down_from(balancer, entry), balancer.trusted_from(entry))]
         override_kind = entry.override_kind
         if override_kind in ("drain", "force-down"):
             unusable_times.append(entry.override_changed_at + 1)

@@ -81,8 +81,12 @@ class ServerEntry:
     """0 for the usual check; otherwise the number in its edited path or port."""
     check_changed_at: float = LONG_AGO
     """When the check was last edited."""
-    has_passed: bool = False
-    """Whether dnslb has certainly seen it pass; until then, a bare address is unknown, not down."""
+    passed_at: float = NEVER
+    """Since when dnslb has certainly seen it pass."""
+
+    @property
+    def has_passed(self) -> bool:
+        return self.passed_at < NEVER
 
     @property
     def is_ipv4(self) -> bool:
@@ -105,6 +109,18 @@ class Balancer:
     @property
     def listed_entries(self) -> list[ServerEntry]:
         return [entry for entry in self.entries_by_server.values() if entry.is_listed]
+
+    def trusted_from(self, entry: ServerEntry) -> float:
+        """Return from when a failing check certainly means that the entry is down.
+
+        Row: "the auto-detected check is unproven for the address".
+        """
+        if entry.has_passed or not self.uses_auto_check:
+            return LONG_AGO
+        if entry.listing_changed_at != LONG_AGO:
+            return NEVER  # Detection may have ended before it was listed.
+        family = (other for other in self.listed_entries if other.is_ipv4 == entry.is_ipv4)
+        return min((other.passed_at for other in family), default=NEVER)
 
     @property
     def uses_auto_check(self) -> bool:
@@ -277,7 +293,7 @@ class GroundTruth:
         )
         entry.is_listed, entry.listing_changed_at = priority is not None, self.now()
         if priority is not None:
-            entry.has_passed = entry.is_cordoned = False
+            entry.passed_at, entry.is_cordoned = NEVER, False
         self.update_overrides()
 
     def set_override(self, target: str, override: Override | None) -> None:

@@ -34,7 +34,7 @@ class Obstacle(Enum):
 
     FEW_AGENTS = "too few agents report", f"no-quorum-of-agents gate-closed {_BLOCKED_KIND}"
     FIRST_ROUND = "the first round of checks", "gate-closed"
-    NEVER_PASSED = "the address has never passed its auto-detected check", _BLOCKED_KIND
+    NEVER_PASSED = "the auto-detected check is unproven for the address", _BLOCKED_KIND
     NONE_HEALTHY = "no address is healthy", f"all-down outage {_BLOCKED_KIND}"
     NO_IPV4 = "no IPv4 address is healthy", "family-down outage"
     UNMANAGED = "the record is unmanaged", _BLOCKED_KIND

@@ -575,7 +575,7 @@ class Oracle:
         elif balancer.uses_auto_check and any(
             truth.servers[entry.server].failure_count
             for entry in balancer.listed_entries
-            if not entry.has_passed
+            if balancer.trusted_from(entry) == NEVER
         ):
             obstacles.record_obstacle(Obstacle.NEVER_PASSED, copy)
         is_starting = truth.now() < self.writable_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
@@ -603,7 +603,7 @@ class Oracle:
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
     ) -> None:
-        """An existing record is adopted if it matched while every endpoint's health was known."""
+        """An existing record is adopted if it was adoptable while all health was known."""
         truth, name, history = self.ground_truth, copy.name, self.history(copy)
         if history.ownership == "managed":
             return
@@ -615,7 +615,13 @@ class Oracle:
             self.expectations.ready_from, self._undisturbed_from(copy, is_urgent=False)
         )
         is_certain = max(bounds.certain_from, ready_from) < now
-        if not (is_health_known and is_certain and _is_ideal(copy, published_values, bounds)):
+        listed_values = {entry.value for entry in copy.balancer.listed_entries}
+        has_only_endpoints = bool(published_values) and published_values <= listed_values
+        is_first = history.written_at == LONG_AGO and not name.is_discovered
+        is_adoptable = _is_ideal(copy, published_values, bounds) or (
+            has_only_endpoints and is_first and bounds.usable_from < now
+        )
+        if not (is_health_known and is_certain and is_adoptable):
             history.matches_since = NEVER
             return
         history.matches_since = min(history.matches_since, now)

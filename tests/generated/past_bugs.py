@@ -115,6 +115,12 @@ REGRESSION_SCENARIOS = {
     "an unmanaged record keeps a failed address without a critical alert": Scenario(
         1, www_names(1, 2, existing="other"), (START_STEP, fail(2))
     ),
+    "a server that is down at the first start stays in DNS": Scenario(
+        1, www_names(1, 2, check="bare", existing="same"), (fail(2, 0), Step("start", wait=90))
+    ),
+    "a failed server at the first start prevents the adoption of its record": Scenario(
+        1, www_names(1, 2, 3, existing="same"), (fail(2, 0), fail(3, 0), Step("start", wait=90))
+    ),
     "a change of the monitors during a CNAME lookup ends the daemon": Scenario(
         38, www_names(1, 2, source="cname"), (Step("start", wait=0), Step("replace", 2, WWW, "3"))
     ),

@@ -9,7 +9,10 @@ CAUSES = {
     "guard": "The guard holds three of four failed servers.",
     "overload": "A failover overloads servers that cannot carry the whole load.",
     "late-page": "A page is retried after dnslb's own uplink is back, but before the checks pass.",
-    "odd-name": "A name that is added while servers are down warns that they never passed.",
+    "odd-name": (
+        "A name that is added while most of its servers are down gets a warning of its own, after "
+        "their incident has ended."
+    ),
     "held-fallback": "Without an HTTP 5xx, the guard keeps failed servers beside the fallback.",
     "blind-fallback": "Without anchors, dnslb publishes the fallback when it loses its own uplink.",
     "standby-race": (

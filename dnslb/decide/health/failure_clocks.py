@@ -344,13 +344,14 @@ def counted_states(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -
     acceptable_addrs = {
         endpoint.address
         for endpoint, index, _ in checks
-        if endpoint in detection_checks and _may_be_accepted(endpoint, index, votes)
+        if endpoint in detection_checks and may_be_accepted(endpoint, index, votes)
     }
     excused = {check for check in detection_checks if check.address in acceptable_addrs}
     return bytes(UNKNOWN if state == DOWN and e in excused else state for e, _, state in checks)
 
 
-def _may_be_accepted(detection_check: Endpoint, index: int, votes: VoteTally) -> bool:
+def may_be_accepted(detection_check: Endpoint, index: int, votes: VoteTally) -> bool:
+    """Return whether a detection check lacks a failure, or has one that detection may accept."""
     if votes.states[index] != DOWN:
         return True
     reason = votes.details.down_reason(index)

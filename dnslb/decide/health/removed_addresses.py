@@ -62,9 +62,8 @@ def removed_endpoints(
         return ()
     by_address: dict[str, list[Endpoint]] = {}
     for endpoint in (*old_lb.endpoints, *old_lb.removed):
-        if (
-            endpoint.address in removed_addresses
-            and endpoint.address not in old_lb.auto_checks.never_passed
+        if endpoint.address in removed_addresses and not old_lb.auto_checks.is_unproven(
+            endpoint.address
         ):
             by_address.setdefault(endpoint.address, []).append(endpoint)
     templates = _template_endpoints(lb)
@@ -85,7 +84,7 @@ def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
         for endpoint in lb.endpoints
         if endpoint.priority == best_priority
         and endpoint.monitor.host == endpoint.address
-        and endpoint.address not in lb.auto_checks.never_passed
+        and not lb.auto_checks.is_unproven(endpoint.address)
     ]
     return [endpoint for endpoint in candidates if endpoint.address == candidates[0].address]
 

@@ -9,6 +9,9 @@ count as on schedule while it keeps responding, for up to one interval: a regula
 
 An address may replace a failed one if it has passed before, is in DNS or a standby, and has no down
 vote or remembered failure. That resolves no incident, and makes no drain safe.
+
+Before the name's check is detected, the address must instead be presumed to work (`undetected.py`).
+It then also returns to DNS if it has left with its server.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ class PendingPages:
     __slots__ = (
         "_overdue_mono",
         "_positions",
+        "_returning",
         "_since_mono",
         "is_on_schedule",
         "lacks_website_results",
@@ -60,6 +64,8 @@ class PendingPages:
         """Whether any website check awaits its first results, even a frequent one."""
         # The positions of the pending checks in `LoadBalancer.endpoints`.
         self._positions: Collection[int] = ()
+        # Those of ``presumed_up`` that have left DNS with their server, which has recovered.
+        self._returning = NO_ADDRESSES
         self._since_mono = math.inf
         self._overdue_mono = math.inf
 
@@ -77,20 +83,26 @@ class PendingPages:
         self.lacks_website_results = bool(unchecked)
         endpoints = health.lb.endpoints
         positions = tuple(p for p in unchecked if is_infrequent_page_check(endpoints[p].monitor))
-        if positions and not self._positions:
-            self._overdue_mono = math.inf  # Detection has added checks, which get their own time.
+        if not set(positions).issubset(self._positions):
+            # Detection has added checks, or a server has recovered. Those get their own time.
+            self._overdue_mono = math.inf
             self._since_mono = context.now.mono
         self._positions = positions
         self._update_schedule(health, context)
-        self.presumed_up = NO_ADDRESSES
-        if self._positions and context.failures:
+        self.presumed_up = self._returning = NO_ADDRESSES
+        if health.presumed_working:
+            self._returning = _find_returning(health, candidates, context)
+            if self._returning or health.failed_with_server:
+                addresses = health.presumed_working.intersection(_eligible_addresses(candidates))
+                self.presumed_up = addresses | self._returning
+        elif self._positions and context.failures:
             self.presumed_up = self._find_presumed_up(health, candidates, context)
 
     def with_alternatives(self, candidates: list[AddressCandidate]) -> list[AddressCandidate]:
-        """Let the presumed addresses count as healthy if an unhealthy one has to leave DNS."""
+        """Let the presumed addresses count as healthy if an address has to leave DNS or return."""
         if not self.presumed_up:
             return candidates
-        if not any(c.is_in_dns and c.state == "unhealthy" for c in candidates):
+        if not (self._returning or any(c.is_in_dns and c.state == "unhealthy" for c in candidates)):
             return candidates
         return [
             c._replace(state="healthy", is_presumed_up=True) if c.address in self.presumed_up else c
@@ -128,14 +140,11 @@ class PendingPages:
         candidates: Sequence[AddressCandidate],
         context: EvaluationContext,
     ) -> frozenset[str]:
-        published_priority = min((c.priority for c in candidates if c.is_in_dns), default=math.inf)
+        eligible = _eligible_addresses(candidates) - health.lb.auto_checks.never_passed
         return frozenset(
-            candidate.address
-            for entry, candidate in zip(health.addresses, candidates, strict=True)
-            if candidate.state == "unknown"
-            and candidate.address not in health.lb.auto_checks.never_passed
-            # Stored failures expire, but only a standby is out of DNS without having failed.
-            if candidate.is_in_dns or candidate.priority > published_priority
+            entry.address
+            for entry in health.addresses
+            if entry.address in eligible
             if self._passes_other_checks(entry, health, context.votes)
             if not _has_remembered_failure(entry, health.lb.name, context)
         )
@@ -150,6 +159,32 @@ class PendingPages:
         if health.lb.lacks_role_check(entry.address, entry.priority):
             return False
         return not any(votes.downs[health.indexes[p]] for p in entry.positions)
+
+
+def _eligible_addresses(candidates: Sequence[AddressCandidate]) -> set[str]:
+    """Return the addresses of unknown health that are in DNS, or are standbys.
+
+    Stored failures expire, but only a standby is out of DNS without having failed.
+    """
+    published_priority = min((c.priority for c in candidates if c.is_in_dns), default=math.inf)
+    unknown = (c for c in candidates if c.state == "unknown")
+    return {c.address for c in unknown if c.is_in_dns or c.priority > published_priority}
+
+
+def _find_returning(
+    health: BalancerHealth, candidates: Sequence[AddressCandidate], context: EvaluationContext
+) -> frozenset[str]:
+    """Return the withdrawn addresses that are presumed to work again, and need not wait."""
+    lb = health.lb
+    if lb.policy.failback == "manual" or not lb.policy.returns_at_once:
+        return NO_ADDRESSES
+    addresses = frozenset(
+        c.address
+        for c in candidates
+        if c.state == "unknown" and not c.is_in_dns and c.address in health.presumed_working
+        if context.outages.was_withdrawn_for_failure((lb.name, c.address))
+    )
+    return addresses or NO_ADDRESSES
 
 
 def _first_checks_s(interval_s: float) -> float:

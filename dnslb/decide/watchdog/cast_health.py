@@ -25,7 +25,7 @@ class CastHealth:
     """The addresses that could replace a failed one, each with its priority."""
     failing_ips: list[str] = field(default_factory=list)
     unknown_ips: list[str] = field(default_factory=list)
-    """The addresses that lack a majority, or have never passed an auto-detected check."""
+    """The addresses that lack a majority, or fail an auto-detected check that is unproven."""
     known: int = 0
     """The number of addresses that are neither in ``unknown_ips`` nor taken out by an operator."""
 
@@ -54,7 +54,7 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
         if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
             continue
         if priority is None:
-            is_unknown = address in lb.auto_checks.never_passed
+            is_unknown = lb.auto_checks.is_unproven(address)
         else:
             is_unknown = UNKNOWN in by_priority[priority]
         if is_unknown:
@@ -103,7 +103,7 @@ def disputed_addresses(
         for endpoint, index in pairs
         if votes.downs[index] and votes.states[index] == UNKNOWN
         # A healthy server may fail one of its detection checks, and detection needs a majority.
-        if not (endpoint.address in lb.auto_checks.never_passed and votes.awaits_rollout(index))
+        if not (lb.auto_checks.is_unproven(endpoint.address) and votes.awaits_rollout(index))
     }
     return [address for address in unknown_addrs if address in addrs]
 

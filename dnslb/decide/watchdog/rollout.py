@@ -3,8 +3,8 @@
 While too few members have a check, it has no majority and cannot change DNS. The agents that do
 have it would still notice a failure, so the page can wait until they see one, or see nothing.
 
-Two kinds of published address are left out of this: one that has never passed its auto-detected
-check, unless dnslb manages its record, and an unchecked IPv6 address beside IPv4 addresses.
+Two kinds of published address are left out of this: one for which the auto-detected check is
+unproven, unless dnslb manages its record, and an unchecked IPv6 address beside IPv4 addresses.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ def failures_awaiting_rollout(name: WatchedName) -> list[str]:
 def _may_have_failed(
     name: WatchedName, address: str, indexes: Sequence[int], tally: VoteTally
 ) -> bool:
-    """Return whether a published address has worked before, and is not seen to work now."""
+    """Return whether a published address is expected to pass its checks, and is not seen to."""
     results = [tally.is_passing(index) for index in indexes]
-    if address not in name.lb.auto_checks.never_passed:
+    if not name.lb.auto_checks.is_unproven(address):
         return not all(results)
     # An address that dnslb has published passed another check, before its name was changed to
     # auto-detection. Detection tries both https and http, and one of them is enough.

@@ -46,6 +46,7 @@ def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
         _redact_all(lb.auto_checks.detection_only),
         lb.auto_checks.never_passed,
         lb.auto_checks.options_path,
+        lb.auto_checks.failed_addresses,
     )
     endpoints = _redact_all(lb.endpoints)
     discovered = _redact_all(lb.found)

@@ -79,6 +79,11 @@ class OwnedRRset:
     An external edit in that time ends the ownership. "listed" means that the RRset counts as ours
     only because the marker lists the name (`leadership.md` 3.9).
     """
+    never_passed: tuple[str, ...] | UnsetType = UNSET
+    """The name's addresses that failed in DNS without ever having passed (`checks.md` 4.14).
+
+    Omitted if there are none.
+    """
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -61,20 +61,52 @@ def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> No
     assert not sim.applied_plans
 
 
-@pytest.mark.parametrize(("initial_vote", "is_adopted"), [("up", True), ("unknown", False)])
-def test_record_is_adopted_if_it_was_desired_before_its_first_read(
-    initial_vote: str, is_adopted: bool
-) -> None:
+@pytest.mark.parametrize("published", [(IP_A,), (IP_B,), (IP_D,), (IP_A, IP_B, IP_D)])
+def test_record_with_only_endpoints_is_adopted(published: tuple[str, ...]) -> None:
     """Rule 3.3 of `guard.md`."""
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C)))
-    sim.publish(WWW, IP_A, IP_B, ttl=3600)
-    sim.start(with_lease=False).vote_all(
-        {IP_A: "up", IP_B: "up", IP_C: "down" if is_adopted else initial_vote}
-    )
-    sim.vote_all({IP_B: "down"})
-    sim.feed(LeaseChanged(sim.make_lease()))
-    assert sim.dns(WWW) == ((IP_A,) if is_adopted else (IP_A, IP_B))
-    assert bool(sim.held_ids()) != is_adopted
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, STANDBY)))
+    sim.publish(WWW, *published)
+    sim.start().vote_all({IP_A: "up", IP_B: "down", IP_D: "up"})
+    sim.wait(5)
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
+
+
+def test_record_with_a_foreign_address_is_held_until_someone_removes_that() -> None:
+    """Rule 3.3 of `guard.md`."""
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
+    sim.publish(WWW, IP_A, IP_B, IP_C)
+    sim.start().vote_all({IP_A: "up", IP_B: "down"})
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
+    assert "held-first-contact" in sim.alert_kinds()
+    sim.publish(WWW, IP_A, IP_B)
+    sim.command("sync")
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
+
+
+def test_record_is_not_adopted_until_some_check_passes() -> None:
+    """Rule 3.3 of `guard.md`."""
+    lb = make_balancer(WWW, IP_A, IP_B, when_all_down="fallback", fallback=(IP_C,))
+    sim = ControllerSim(settings(lb))
+    sim.publish(WWW, IP_A, IP_B)
+    sim.start().vote_all("down")
+    sim.wait(15)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert "held-first-contact" in sim.alert_kinds()
+    sim.vote_all({IP_A: "up"})
+    sim.wait(30)
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
+
+
+def test_rejection_prevents_the_adoption_of_a_record_with_only_endpoints() -> None:
+    """Rule 4.6 of `guard.md`."""
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A)))
+    sim.publish(WWW, IP_A, IP_B)
+    sim.start().vote_all("up")
+    assert sim.command("drop", *sim.held_ids()).ok
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A, IP_B))))
+    sim.vote_all({IP_A: "up", IP_B: "down"})
+    sim.wait(15)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
@@ -90,20 +122,18 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
 
 
 @pytest.mark.parametrize(
-    ("vote_rounds", "is_adopted"),
+    ("vote_rounds", "has_worked"),
     [
         ([{IP_B: "down"}], True),
         ([{IP_B: "down", IP_C: "down"}], True),
-        # The second check may be wrong: it has never passed.
         ([{IP_C: "down"}], False),
         ([{IP_C: "down"}, {IP_B: "down"}], False),
         ([{IP_B: "down"}, {IP_B: "up"}, {IP_C: "down"}], False),
     ],
 )
-def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
-    vote_rounds: list[dict[str, str]], is_adopted: bool
+def test_address_with_a_check_pending_has_worked_only_if_a_passing_check_fails(
+    vote_rounds: list[dict[str, str]], has_worked: bool
 ) -> None:
-    """Rule 3.3 of `guard.md`."""
     second_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B)
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, second_endpoint)))
     sim.publish(WWW, IP_A, IP_B)
@@ -111,37 +141,12 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     for votes_by_address in (*vote_rounds, {IP_A: "up"}):
         sim.wait(1)
         sim.vote_all(votes_by_address)
-    assert sim.dns(WWW) == ((IP_A,) if is_adopted else (IP_A, IP_B))
-    assert bool(sim.held_ids()) != is_adopted
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
     sim.wait(5)
     reports_never_healthy = any(
         "since checks began" in alert.sentence for alert in sim.status.attention
     )
-    assert reports_never_healthy != is_adopted
-
-
-def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
-    """Rule 3.3 of `guard.md`."""
-    standby_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B, priority=1)
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, standby_endpoint)))
-    sim.publish(WWW, IP_A, IP_B)
-    sim.start().vote_all({IP_A: "up", IP_B: "down", IP_C: "up"})
-    sim.wait(1)
-    sim.vote_all({IP_C: "down"})
-    assert sim.dns(WWW) == (IP_A, IP_B)
-    assert sim.held_ids()
-
-
-def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
-    """Rule 3.3 of `guard.md`."""
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
-    sim.publish(WWW, IP_C)
-    sim.start().vote_all("up")
-    sim.vote_all({IP_B: "down"})
-    sim.publish(WWW, IP_A, IP_B)
-    sim.command("sync")
-    assert sim.dns(WWW) == (IP_A, IP_B)
-    assert "held-first-contact" in sim.alert_kinds()
+    assert reports_never_healthy != has_worked
 
 
 def sim_with_new_name() -> ControllerSim:

@@ -158,3 +158,24 @@ def test_new_name_costs_the_others_no_zone_lookup_and_no_evaluation(monkeypatch)
     assert sim.dns(new_name) == (IP_C,)
     assert [n for a in actions if isinstance(a, FindZones) for n in a.names] == [new_name]
     assert sim.status.loadbalancers[WEB_NAME] is old_view
+
+
+def sim_with_existing_record(*declared, failing):
+    sim = ControllerSim(settings(name_tables=(make_name_table(),)))
+    sim.publish(WEB_NAME, A, B)
+    declaration = make_declaration(FRA_SOURCE, *declared)
+    sim.start().feed(EndpointsDiscovered(stored_declarations(WEB_NAME, declaration)))
+    sim.vote_all({address: "down" if address in failing else "up" for address in declared})
+    sim.wait(15)
+    return sim
+
+
+def test_existing_record_is_adopted_to_withdraw_a_failed_address():
+    sim = sim_with_existing_record(A, B, failing=(B,))
+    assert (sim.dns(WEB_NAME), sim.held_ids()) == ((A,), [])
+
+
+def test_team_cannot_take_over_a_record_by_declaring_its_addresses_with_failing_checks():
+    sim = sim_with_existing_record(A, B, IP_C, failing=(A, B))
+    assert sim.dns(WEB_NAME) == (A, B)
+    assert "held-first-contact" in sim.alert_kinds()

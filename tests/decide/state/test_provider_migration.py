@@ -80,12 +80,14 @@ def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabili
 def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     marker: FencingToken | None, expected_ips: tuple[str, ...]
 ) -> None:
-    """A standby primary, at a moment when an address has to go."""
-    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
+    """A standby primary, at a moment when an address that is no longer listed has to go."""
+    lb = make_balancer(NAME, *THREE_IPS[1:])
+    moved = settings(lb, place="b", owner_id="owner", capabilities=MARKER_CAPABILITIES)
+    sim = ControllerSim(moved, zones=ZONES, state=state_published_at("a"))
     sim.publish(NAME, *THREE_IPS)
     if marker is not None:
         sim.markers_by_zone["example.org"] = marker
-    vote_and_wait(sim.start(), THREE_IPS[0])
+    vote_and_wait(sim.start())
     assert sim.dns(NAME) == expected_ips
     assert len(sim.held_ids()) == (expected_ips == THREE_IPS)
 

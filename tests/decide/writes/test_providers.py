@@ -157,6 +157,8 @@ def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -
     sim.holds_writes = True
     sim.vote_all({TWO_IPS[0]: "down"})
     assert {plan.zone for plan in sim.queued_plans} == {"example.org", "corp.example"}
+    # A record with only endpoints would be adopted at the new provider.
+    sim.publish(CORP_NAME, *TWO_IPS, "198.51.100.9")
     reassigned_provider = replace(INTERNAL_PROVIDER, zones=("lab.example",))
     sim.feed(
         SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, reassigned_provider)))

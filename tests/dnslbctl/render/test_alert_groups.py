@@ -163,12 +163,16 @@ def test_impact_follows_what_clients_get():
     assert f"{WWW} has no healthy server" in client_impact(sim)["sentence"]
 
 
-def test_impact_includes_a_published_address_that_never_passed_its_check():
-    sim = ControllerSim(settings(auto_checked_balancer(A, B)))
-    sim.publish(WWW, A, B)
+def test_impact_includes_a_published_address_whose_family_never_passed_its_check():
+    ipv6 = "2001:db8::1"
+    sim = ControllerSim(settings(auto_checked_balancer(A, ipv6)))
+    sim.publish(WWW, A)
+    sim.publish(WWW, ipv6, rtype="AAAA")
     sim.start()
     for _ in range(7):
-        report_responses(sim, {A: (REFUSED_MESSAGE, REFUSED_MESSAGE), B: (REFUSED_MESSAGE, "200")})
+        report_responses(
+            sim, {A: (REFUSED_MESSAGE, REFUSED_MESSAGE), ipv6: (REFUSED_MESSAGE, "200")}
+        )
         sim.wait(5, keep_fresh=False)
     assert client_impact(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 

@@ -139,10 +139,8 @@ class FailoverAlertBuilder:
         settings = self.context.settings
         if finding.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, self.zones, outdated_only=True)
-        never_passed_ips = settings.by_name[name].auto_checks.never_passed.intersection(
-            finding.addresses
-        )
-        if never_passed_ips and (problem := self.detection_problems.get(name)):
+        is_unproven = any(map(settings.by_name[name].auto_checks.is_unproven, finding.addresses))
+        if is_unproven and (problem := self.detection_problems.get(name)):
             texts = describe_detection_problem(name, problem, settings.server_by_address)
             yield check_detection_alert(name, *texts)
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):

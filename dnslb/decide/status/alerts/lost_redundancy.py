@@ -1,4 +1,4 @@
-"""Decides whether a name that still works has lost most of its servers, which is a warning."""
+"""Decides whether a name that still works has lost most of its servers, and how urgent that is."""
 
 from __future__ import annotations
 
@@ -6,6 +6,14 @@ from dnslb.api.server_names import group_by_server
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import LoadBalancerView
+
+NEVER_PASSED_TEXT = "left DNS without ever having passed a health check"
+FIREWALL_STEP = "check that no firewall blocks the agents"
+
+
+def may_be_firewalled(view: LoadBalancerView) -> bool:
+    """Return whether a working name has lost most of its addresses before they ever passed."""
+    return view.lost_most_without_pass and view.state == "degraded" and not view.may_have_replicas
 
 
 def has_lost_most_servers(view: LoadBalancerView, settings: Settings) -> bool:
