@@ -48,7 +48,6 @@ class Address:
         self._regular = Lane()
         self.queue = Lane()
         self._was_last_prompted = False
-        self._was_last_regular = False
         self._was_last_routine = True
         self._routine_turn_count = 0
         self._yield_until = -NEVER
@@ -152,10 +151,8 @@ class Address:
         """Return the check that gets this turn, if any. The caller starts or queues it."""
         probe = self._next_urgent_check(now, stalled_s)
         self._was_last_routine = probe is None
-        if probe is None and self._was_last_regular:
-            probe = self._next_first_check(now, stalled_s)
-        probe = probe or _first_idle(self._regular) or self._next_routine_check(now, stalled_s)
-        self._was_last_regular = probe is not None and probe in self._regular and probe.has_result
+        probe = probe or self._next_regular_check(now, stalled_s)
+        probe = probe or self._next_routine_check(now, stalled_s)
         self._was_last_prompted = probe in self._prompted
         self.released = probe
         if probe is None or not (self.samples or sum(map(len, self._lanes)) > 1):
@@ -177,18 +174,18 @@ class Address:
                 return probe
         return None if self._regular else prompted
 
-    def _next_first_check(self, now: float, stalled_s: float) -> Probe | None:
-        """Return a first check, which counts as a turn of the sample like a regular one."""
+    def _next_regular_check(self, now: float, stalled_s: float) -> Probe | None:
+        """Return a regular check, or a first check instead of one whose result is still recent."""
+        regular = _first_idle(self._regular)
+        if regular is None or now >= regular.check.started_at + regular.monitor.interval_s:
+            return regular
         for sample in self.samples:
             probe = self._first_with_open_port(sample.backlog)
-            if (
-                probe
-                and probe.awaits_first_check
-                and self._may_add_load(probe, sample, now, stalled_s)
-            ):
+            is_first = probe is not None and probe.awaits_first_check
+            if probe and is_first and self._may_add_load(probe, sample, now, stalled_s):
                 sample.load.add_extra_check(probe)
                 return probe
-        return None
+        return regular
 
     def _next_routine_check(self, now: float, stalled_s: float) -> Probe | None:
         lanes = [self.queue, *(sample.backlog for sample in self.samples)]

@@ -399,7 +399,8 @@ def _may_be_presumed_down(website: Probe, changed_at: float) -> bool:
     vote = website.vote
     if vote.value == UP:
         return vote.passed_at < changed_at and not vote.is_presumed_down
-    is_unchecked = vote.value == UNKNOWN and website.is_infrequent and not website.has_result
+    is_undecided = not website.has_result or vote.state == "unknown-failing"
+    is_unchecked = vote.value == UNKNOWN and website.is_infrequent and is_undecided
     return is_unchecked and not vote.is_presumed_down
 
 
