@@ -35,26 +35,8 @@ CAUSES = {
         "A name's last IPv6 address is withdrawn 15 s later than others, which is too late for "
         "dual-stack clients if it hangs. IPv6-only clients then lose the name."
     ),
-    "no-first-pass": (
-        "A server stays in each name whose check it has never passed, as at a first start or in a "
-        "name that a reload has just added."
-    ),
-    "restart-sample": (
-        "After a restart, websites that passed before the failure delay the presumption, and then "
-        "keep the server until their next regular check."
-    ),
-    "restart-recovery": (
-        "After a restart, a server that recovers returns one name at a time, too late to replace "
-        "the next one that fails."
-    ),
-    "late-names": "Names that are found minutes into an outage open another incident.",
-    "redirect-503": "A 503 right after a redirect is taken for a limiter's, and is checked again.",
     "clear-unchecked": (
         "`clear` publishes a broken website that it had no time to check. The next drain applies "
         "at once, so the website is down until its check stops the loop."
-    ),
-    "clear-stale": (
-        "`clear --wait` times out before it has rechecked all websites that failed during the "
-        "application's restart."
     ),
 }
