@@ -74,8 +74,19 @@ def find_failures(
             for check in checks
         }
         if all(_fails_for_clients(check, index, tally) for check, index in indexes.items()):
-            failures |= indexes
+            failures |= _with_telling_failure(indexes, tally)
     return failures
+
+
+def _with_telling_failure(indexes: Mapping[Endpoint, int], tally: VoteTally) -> dict[Endpoint, int]:
+    """Let another failure replace a refused connection, since the server may not use that port."""
+    refused = {
+        index
+        for index in indexes.values()
+        if (reason := tally.details.down_reason(index)) and reason.kind == "refused"
+    }
+    other = next((index for index in indexes.values() if index not in refused), None)
+    return {c: i if other is None or i not in refused else other for c, i in indexes.items()}
 
 
 def _followed_monitor(

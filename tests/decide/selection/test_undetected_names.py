@@ -96,6 +96,16 @@ def test_http_check_follows_a_failed_https_check_during_a_presumption() -> None:
     assert sim.dns(NAME) == (B,)
 
 
+def test_failure_of_a_server_without_https_is_not_blamed_on_that_port() -> None:
+    sim = first_start()
+    no_https = closed_ports(A, 443) | closed_ports(B, 443)
+    a_fails = websites(A, [NAME], BAD_GATEWAY, port=80)
+    report(sim, no_https | websites(B, CHECKED, port=80) | a_fails)
+    assert sim.dns(NAME) == (B,)
+    (view,) = (v for v in sim.status.loadbalancers[NAME].endpoints if v.endpoint.address == A)
+    assert "502" in view.reason
+
+
 def test_presumption_also_counts_on_servers_without_http() -> None:
     sim = first_start()
     report(sim, A_PRESUMED | B_WORKS | closed_ports(A, 80) | closed_ports(B, 80))
