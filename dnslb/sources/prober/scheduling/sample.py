@@ -11,8 +11,8 @@ A website follows the latest change until it has a result of its own from after 
 
 - If the port refuses connections, the website is down.
 - If another server passes the websites that failed here, it is *presumed* down. Otherwise their
-  database may be at fault, and a withdrawal would help nobody. The controller decides whether a
-  presumption counts for a name (`dnslb.decide.selection.presumptions`).
+  database may be at fault, and a withdrawal would help no client. The controller decides whether
+  a presumption counts for a name (`dnslb.decide.selection.presumptions`).
 - When the server is up again, so is every website that worked before the failure.
 
 A website that fails by itself is *broken*. It counts once, and follows no recovery.
@@ -315,9 +315,10 @@ class Sample:
         self._working_hosts.clear()
 
     def _presume_failures(self, now: float) -> list[Probe]:
-        """After a failure, presume the websites down for which another server works.
+        """Presume the websites down for which another server works.
 
-        At any other time, the passes there could mean that a shared outage has just ended.
+        Call this only after a failure. Otherwise the passes there could mean that a shared outage
+        has just ended.
         """
         pass_counts = Counter(
             sibling.monitor.host

@@ -53,7 +53,7 @@ class WebsiteValues(Protocol[T]):
 
 
 class WebsiteMemory(NamedTuple):
-    """What outlasts a restart; see `dnslb.sources.prober.website_store`."""
+    """The values that outlast a restart; see `dnslb.sources.prober.website_store`."""
 
     usual_statuses: WebsiteValues[int]
     working: WebsiteValues[bool]
