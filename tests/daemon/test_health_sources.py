@@ -224,6 +224,8 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
         await trio.testing.wait_all_tasks_blocked()
         assert [prober.is_running for prober in probers] == [False, False]
         sources.stop()
+    sources.reconfigure(THREE_AGENT_SETTINGS)  # A member may become an agent while it shuts down.
+    assert len(probers) == 2
 
 
 async def test_own_result_has_the_last_pass_and_the_time_of_the_down_vote(
