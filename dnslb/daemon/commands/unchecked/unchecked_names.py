@@ -166,6 +166,7 @@ class UncheckedNames:
             if self._may_store() and len(newly_failing) <= COMPARED_NAMES_MAX:
                 self._compare_with_other_servers(newly_failing, now_mono)
         self._backlogs = {a: backlog for a, backlog in self._backlogs.items() if backlog.entries}
+        self._own_addresses &= {*self._backlogs, *self._table.rows, *self._loaded_rows}
         monitors = self._take_requests(status, now_mono)
         if monitors:
             self._request_passes(monitors)
