@@ -63,7 +63,7 @@ async def test_snapshot_is_refused_only_while_the_majority_runs_an_older_release
         await propose_pause(old_leader, "before")
         await trio.sleep(1)
         upgraded = await upgrade(cluster, "b")
-        with pytest.raises(CommandRefused, match="older dnslb release.*snapshot on a or c"):
+        with pytest.raises(CommandRefused, match=r"older dnslb release.*snapshot on a or c"):
             await upgraded.member.take_backup()
         assert await saved_pauses(old_leader) == {"before"}
 
