@@ -35,7 +35,7 @@ _SERVERS_SHOWN_MAX = 3
 
 
 class OwnResult(NamedTuple):
-    """What this instance's built-in agent knows about one check."""
+    """The results of one check, as seen by this instance's built-in agent."""
 
     passed_mono: float
     """When it last passed; minus infinity if it never has in this process."""

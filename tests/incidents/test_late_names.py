@@ -93,7 +93,7 @@ class Hoster(NotifyingController):
 
     @property
     def page_count(self):
-        """How often a pager that deduplicates by id has rung."""
+        """Return how often a pager that deduplicates by id has rung."""
         return len({(page["id"], page["worsened"]) for page in self.pages})
 
     def pages_for(self, name):

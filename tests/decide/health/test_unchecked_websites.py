@@ -2,53 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import pytest
 
-from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import PRESUMED_DOWN
 from tests.decide.controller_sim import ControllerSim, settings
+from tests.decide.website_reports import report, websites
 
 A, B = "192.0.2.1", "192.0.2.2"
 NAMES = [f"s{number:02}.example.org" for number in range(20)]
 UNCHECKED = NAMES[-1]
 TIMEOUT = Reason("timeout")
 
-Results = Mapping[tuple[str, str], Reason | None]
-"""The failure, or None for a pass, of each checked address and name."""
-
-
-def results(address: str, names: list[str], failure: Reason | None = None) -> Results:
-    return {(address, name): failure for name in names}
-
-
-PRESUMED = results(A, NAMES, PRESUMED_DOWN)
-
-
-def report(sim: ControllerSim, website_results: Results, seconds: int = 5) -> None:
-    for _ in range(seconds):
-        monitors = sim.status.monitors
-        votes = bytearray()
-        reasons = {}
-        for index, monitor in enumerate(monitors.monitors):
-            key = monitor.host, monitor.host_header
-            if failure := website_results.get(key):
-                reasons[index] = failure
-            is_checked = monitor.protocol == "tcp" or key in website_results
-            if failure == PRESUMED_DOWN or not is_checked:
-                votes.append(UNKNOWN)
-            else:
-                votes.append(DOWN if failure else UP)
-        for agent in sim.settings.agents:
-            now = sim.now
-            sim.feed(
-                ReportArrived(Report(agent, monitors, bytes(votes), now.mono, now.wall, reasons))
-            )
-        sim.wait(1, keep_fresh=False)
+PRESUMED = websites(A, NAMES, PRESUMED_DOWN)
 
 
 def restarted(**policy: object) -> ControllerSim:
@@ -57,7 +25,7 @@ def restarted(**policy: object) -> ControllerSim:
         checks = checks_before_detection([template_endpoint(name, address) for address in (A, B)])
         lbs.append(LoadBalancer(name, checks.checks, Policy(**policy), visits=checks))
     sim = ControllerSim(settings(*lbs)).start()
-    report(sim, results(A, NAMES) | results(B, NAMES), seconds=15)
+    report(sim, websites(A, NAMES) | websites(B, NAMES), seconds=15)
     assert sim.dns(UNCHECKED) == (A, B)
     return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
 
@@ -65,26 +33,26 @@ def restarted(**policy: object) -> ControllerSim:
 @pytest.mark.parametrize("failure", [TIMEOUT, Reason("status", status=502)])
 def test_failed_server_leaves_its_unchecked_names_until_their_own_checks_pass(failure) -> None:
     sim = restarted()
-    first_results = PRESUMED | results(A, NAMES[:7], failure) | results(B, NAMES[:7])
+    first_results = PRESUMED | websites(A, NAMES[:7], failure) | websites(B, NAMES[:7])
     report(sim, first_results)
     assert {sim.dns(name) for name in NAMES} == {(B,)}
     assert "presumed down" in sim.status.loadbalancers[UNCHECKED].endpoints[0].reason
     assert not [alert for alert in sim.status.attention if alert.severity == "critical"]
-    report(sim, first_results | results(A, [UNCHECKED]) | results(B, [UNCHECKED]), seconds=30)
+    report(sim, first_results | websites(A, [UNCHECKED]) | websites(B, [UNCHECKED]), seconds=30)
     assert sim.dns(UNCHECKED) == (A, B)
 
 
 def test_failures_without_a_presumption_leave_unchecked_names_alone() -> None:
     sim = restarted()
-    report(sim, results(A, NAMES[:7], TIMEOUT) | results(B, NAMES[:7]))
+    report(sim, websites(A, NAMES[:7], TIMEOUT) | websites(B, NAMES[:7]))
     assert sim.dns(UNCHECKED) == (A, B)
 
 
 def test_address_is_unknown_where_the_presumption_does_not_count() -> None:
     sim = restarted(failback="manual")
-    first_results = PRESUMED | results(A, NAMES[:7], TIMEOUT) | results(B, NAMES)
+    first_results = PRESUMED | websites(A, NAMES[:7], TIMEOUT) | websites(B, NAMES)
     report(sim, first_results)
     assert sim.dns(UNCHECKED) == (A, B)
     assert sim.status.loadbalancers[UNCHECKED].endpoints[0].counts_as == "unknown"
-    report(sim, first_results | results(A, [UNCHECKED], TIMEOUT))
+    report(sim, first_results | websites(A, [UNCHECKED], TIMEOUT))
     assert sim.dns(UNCHECKED) == (B,)

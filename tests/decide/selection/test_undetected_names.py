@@ -2,30 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-
 import pytest
 
-from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import PRESUMED_DOWN
 from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, settings
+from tests.decide.website_reports import Results, report, websites
 
 A, B = "192.0.2.1", "192.0.2.2"
 NAMES = [f"s{number:02}.example.org" for number in range(20)]
 CHECKED, UNCHECKED = NAMES[:7], NAMES[7:]
 NAME = UNCHECKED[-1]
 REFUSED, BAD_GATEWAY = Reason("refused"), Reason("status", status=502)
-
-Results = Mapping[tuple[str, str | None, int], Reason | None]
-"""The failure, or None for a pass, by address, name and port. A port check has no name."""
-
-
-def websites(
-    address: str, names: Collection[str], failure: Reason | None = None, port: int = 443
-) -> Results:
-    return {(address, name, port): failure for name in names}
 
 
 def closed_ports(address: str, *ports: int) -> Results:
@@ -35,27 +24,6 @@ def closed_ports(address: str, *ports: int) -> Results:
 A_WORKS, B_WORKS = websites(A, CHECKED), websites(B, CHECKED)
 A_CRASHED = websites(A, CHECKED, REFUSED) | closed_ports(A, 80, 443)
 A_PRESUMED = websites(A, CHECKED, BAD_GATEWAY) | websites(A, UNCHECKED, PRESUMED_DOWN)
-
-
-def report(sim: ControllerSim, results: Results, seconds: int = 3) -> None:
-    """Report ``results``. All other ports are open, and all other websites have no result."""
-    for _ in range(seconds):
-        monitors = sim.status.monitors
-        votes = bytearray()
-        reasons = {}
-        for index, monitor in enumerate(monitors.monitors):
-            key = monitor.host, monitor.host_header, monitor.port
-            if failure := results.get(key):
-                reasons[index] = failure
-                votes.append(UNKNOWN if failure == PRESUMED_DOWN else DOWN)
-            else:
-                votes.append(UP if monitor.protocol == "tcp" or key in results else UNKNOWN)
-        for agent in sim.settings.agents:
-            now = sim.now
-            sim.feed(
-                ReportArrived(Report(agent, monitors, bytes(votes), now.mono, now.wall, reasons))
-            )
-        sim.wait(1, keep_fresh=False)
 
 
 def first_start(**policy: object) -> ControllerSim:

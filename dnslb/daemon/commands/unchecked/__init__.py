@@ -5,7 +5,8 @@ the maintenance, or because they followed the server. They are *unchecked* until
 pass of their own. ``clear --wait`` waits for them as long as it may, and another server is not safe
 to stop while any are left.
 
-- An unchecked name that is voted down is requested once, before the others. Nobody waits for it.
+- An unchecked name that is voted down is requested once, before the others. No command waits for
+  it.
 - The others are *awaited*, and requested a few at a time, until they have passed or no pass can be
   expected.
 
