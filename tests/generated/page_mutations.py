@@ -189,10 +189,10 @@ def _worsen_with_any_failure(log: IncidentLog, group: Any, now: Now) -> None:
 
 
 def _update_ignoring_unknown_health(
-    log: IncidentLog, problems: Any, now: Now, is_ignored: Any, _: object
+    log: IncidentLog, problems: Any, now: Now, is_ignored: Any, _: object, results: Any
 ) -> None:
     unlinked = {key: problem._replace(continues=()) for key, problem in problems.items()}
-    _UPDATE(log, unlinked, now, is_ignored)
+    _UPDATE(log, unlinked, now, is_ignored, results=results)
 
 
 def _restore_without_returns(
