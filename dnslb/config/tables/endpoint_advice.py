@@ -193,10 +193,7 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
 def check_command_advice(host: str | None) -> str:
     """Return how to check ``host`` with a command."""
     url = f"exec://{_url_host(host or _EXAMPLE_ADDRESS)}/usr/local/bin/check {{host}}"
-    return (
-        f'to check with a command, write each endpoint as a URL, such as "{url}". Exit code 2 '
-        "means down; if your command fails with 1, add dead-codes = [1]"
-    )
+    return f'to check with a command, write each endpoint as a URL, such as "{url}"'
 
 
 def record_type_advice(host: str | None, rtype: str) -> str:

@@ -350,7 +350,7 @@ class ExecCheckKeys:
         "dead-codes",
         list_of(integer(1, 255)),
         "exit codes of an `exec` check that mean unhealthy, in addition to 2 (Nagios CRITICAL)",
-        "none",
+        "[nearly all but 0](../guides/health-checks.md#exec-checks)",
         cname=Cname.APPLIES,
     )
 

@@ -11,10 +11,8 @@ EXEC = "exec"
 EXIT_OK = 0
 EXIT_WARNING = 1
 EXIT_CRITICAL = 2
-"""The exit codes of Nagios plugins.
-
-Any other code means that the plugin could not run its check.
-"""
+EXIT_UNKNOWN = 3
+"""The exit codes of Nagios plugins."""
 NOT_RUN_BY_AGENTS_TEXT = "remote agents do not run exec checks; only dnslb itself does"
 COMMAND_LENGTH_MAX = 1024
 EXEC_URL_EXAMPLE = (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import signal
 import subprocess
@@ -21,6 +22,7 @@ log = logging.getLogger(__name__)
 OUTPUT_TAIL_LENGTH_MAX = 300
 _MASKED_BYTES_MAX = 16 * 1024
 """Far more than the tail, so that a secret that ends in it is recognized."""
+_FIRST_LINE_BYTES_MAX = 4096
 STDERR_BYTES_MAX = 4096
 OUTPUT_GRACE_S = 0.1
 """How long to wait for the rest of a command's output, which a background process may keep open."""
@@ -79,6 +81,19 @@ async def run_command(
         process = await _spawn(arguments, environment, input_file, output_file, subprocess.STDOUT)
         exit_code = await _wait_for_exit(process, timeout_s, grace_s)
         return SubprocessResult(exit_code, _read_output_tail(output_file, scrub))
+
+
+async def run_check_command(
+    arguments: Sequence[str], environment: Mapping[str, str]
+) -> tuple[SubprocessResult, str]:
+    """Like `run_command` without a timeout, but also return the first line of standard output."""
+    with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
+        process = await _spawn(arguments, environment, subprocess.DEVNULL, stdout, stderr)
+        exit_code = await _wait_for_exit(process, math.inf, 0.0)
+        stdout.seek(0)
+        first_line = stdout.readline(_FIRST_LINE_BYTES_MAX).decode(errors="replace")
+        tails = " ".join(_read_output_tail(file, NO_SECRETS) for file in (stderr, stdout))
+        return SubprocessResult(exit_code, tails.strip()), first_line
 
 
 async def capture_command(
@@ -172,7 +187,7 @@ async def _spawn(
     environment: Mapping[str, str] | None,
     stdin: IO[bytes] | int,
     stdout: IO[bytes] | int,
-    stderr: int,
+    stderr: IO[bytes] | int,
 ) -> trio.Process:
     with trio.move_on_after(SPAWN_TIMEOUT_S, shield=True):
         return await trio.lowlevel.open_process(

@@ -140,12 +140,6 @@ def test_shown_url_checks_the_group(loader, typed, expected):
     assert (monitor.host, monitor.protocol, monitor.port, monitor.path) == ("192.0.2.7", *expected)
 
 
-def test_shown_exit_code_means_down(loader):
-    line = shown_line(loader, f"{LB}script = 1", "dead-codes")
-    [lb] = loader.load(f'{HEADER}{line}endpoints = ["exec://192.0.2.1/bin/true"]').loadbalancers
-    assert lb.endpoints[0].monitor.dead_codes == (1,)
-
-
 def test_shown_pools_have_weights(loader):
     line = shown_line(loader, GROUP + 'web2 = { addresses = ["192.0.2.2"], weight = 3 }', "pools")
     lbs = '[lb]\n"a.example.org" = ["192.0.2.1"]\n"b.example.org" = ["192.0.2.2"]\n'

@@ -36,19 +36,3 @@ def test_ping_endpoint_may_be_a_host_name(loader: ConfigLoader) -> None:
 def test_invalid_ping_endpoint_is_one_error(loader: ConfigLoader, url: str, message: str) -> None:
     (problem,) = loader.problems(lb_toml(url))
     assert message in problem
-
-
-@pytest.mark.parametrize(
-    ("command", "extra_toml", "expects_warning"),
-    [
-        ("/bin/ping -c 1 {host}", "", True),
-        ("/usr/bin/fping {host}", "dead-codes = [3]", True),
-        ("/bin/ping -c 1 {host}", "dead-codes = [1]", False),
-        ("/usr/bin/redis-cli -h {host} ping", "", False),
-    ],
-)
-def test_exec_check_that_misreads_ping_is_a_warning(
-    loader: ConfigLoader, command: str, extra_toml: str, expects_warning: bool
-) -> None:
-    warnings = loader.warnings(lb_toml(f"exec://192.0.2.1{command}", extra_toml))
-    assert any("ping://" in text and "dead-codes" in text for text in warnings) == expects_warning

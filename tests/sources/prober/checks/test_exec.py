@@ -1,4 +1,4 @@
-"""The ``exec`` check: commands with the exit codes of Nagios plugins."""
+"""The ``exec`` check: ordinary commands and Nagios plugins."""
 
 from __future__ import annotations
 
@@ -39,10 +39,11 @@ def monitor(text: str) -> Monitor:
     ("exit_code", "is_healthy", "message"),
     [
         (0, True, "success"),
-        (1, True, "exit 1 (warning)"),
+        (1, False, "STATE - 192.0.2.1 25 a"),
         (2, False, "STATE - 192.0.2.1 25 a"),
-        (3, None, "not checked: {} exited with code 3: STATE - 192.0.2.1 25 a"),
-        (77, None, "not checked: {} exited with code 77: STATE - 192.0.2.1 25 a"),
+        (3, False, "STATE - 192.0.2.1 25 a"),
+        (77, False, "STATE - 192.0.2.1 25 a"),
+        (126, None, "not checked: {} exited with code 126: STATE - 192.0.2.1 25 a"),
     ],
 )
 async def test_exit_code_determines_health_and_message(
@@ -56,6 +57,36 @@ async def test_exit_code_determines_health_and_message(
     exec_monitor = monitor(f"exec://192.0.2.1:25{plugin_path} {{host}} '{{port}} a' {exit_code}")
     result = await http_check_paths.check_without_task(exec_monitor)
     assert health_and_message(result) == (is_healthy, message.format(plugin_path))
+
+
+@pytest.mark.parametrize(
+    ("script", "is_healthy", "is_healthy_with_dead_codes"),
+    [
+        ("echo DISK WARNING; exit 1", True, True),
+        ("echo DISK WARNING; seq 10000; exit 1", True, True),
+        ("echo no locale >&2; echo DISK WARNING; exit 1", True, True),
+        ("echo TIME UNKNOWN; exit 3", None, None),
+        ("echo TIME UNKNOWN; exit 1", False, True),
+        ("echo DISK WARNING; exit 3", False, None),
+        ("echo refused; echo WARNING; exit 1", False, True),
+        ("echo WARNING: insecure login >&2; exit 1", False, True),
+        ("exit 255", False, None),
+        ("/no/such/program", None, None),
+        ("kill -KILL $$", None, None),
+    ],
+)
+async def test_failure_is_down_unless_a_plugin_warns_or_the_command_could_not_run(
+    script: str, is_healthy: bool | None, is_healthy_with_dead_codes: bool | None
+) -> None:
+    exec_monitor = monitor(f"exec://192.0.2.1/bin/sh -c '{script}'")
+    assert (await exec_check.check(exec_monitor)).healthy is is_healthy
+    result = await exec_check.check(replace(exec_monitor, dead_codes=(9,)))
+    assert result.healthy is is_healthy_with_dead_codes
+
+
+async def test_failure_quotes_standard_error() -> None:
+    result = await exec_check.check(monitor("exec://192.0.2.1/bin/sh -c 'echo no >&2; exit 7'"))
+    assert health_and_message(result) == (False, "no")
 
 
 async def test_additional_exit_codes_can_be_configured_as_down(plugin_path: Path) -> None:
