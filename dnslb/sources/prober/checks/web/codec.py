@@ -32,6 +32,8 @@ BODY_BYTES_MAX = 32 * 1024
 """The largest response body that is read and discarded to keep a connection open."""
 SEARCHED_BODY_BYTES_MAX = 64 * 1024
 """How many bytes of the body are searched for the expected text or regular expression."""
+_RESPONSE_BYTES_MAX = HEAD_BYTES_MAX + len(b"1\r\nx\r\n") * SEARCHED_BODY_BYTES_MAX
+"""Where a check stops reading. That leaves room for a searched body in chunks of one byte."""
 SWITCHING_PROTOCOLS = 101
 CLOSED = failed("connection closed without a response")
 NOT_HTTP_RESULT = CheckResult(False, Reason("not-http"))
@@ -188,7 +190,6 @@ class CheckExchange:
 
     __slots__ = (
         "_buffer",
-        "_bytes_left",
         "_expected_status_ranges",
         "_headers",
         "_is_at_eof",
@@ -196,6 +197,7 @@ class CheckExchange:
         "_is_truncated",
         "_needs_body_match",
         "_parser",
+        "_received_bytes",
         "_server_closes",
         "request",
     )
@@ -223,7 +225,7 @@ class CheckExchange:
         self._headers: dict[bytes, bytes] | None = None
         self._server_closes: bool | None = None
         self._buffer = bytearray()
-        self._bytes_left = HEAD_BYTES_MAX
+        self._received_bytes = 0
         self._is_at_eof = False
         self._is_truncated = False
         self._parser = self._read_response()
@@ -231,17 +233,17 @@ class CheckExchange:
     @property
     def has_response_data(self) -> bool:
         """Whether any response data has arrived."""
-        return self._bytes_left < HEAD_BYTES_MAX
+        return self._received_bytes > 0
 
     def receive(self, data: bytes | bytearray) -> CheckResponse | None:
         """Feed received data (empty at EOF); return the response, or None if more data is needed.
 
         Raises `CheckFailed`.
         """
-        self._bytes_left -= len(data)
-        if self._bytes_left < 0:
+        self._received_bytes += len(data)
+        if self._headers is None and self._received_bytes > HEAD_BYTES_MAX:
             raise CheckFailed(_HEADERS_TOO_LONG_RESULT)
-        self._is_at_eof = not data
+        self._is_at_eof = not data or self._received_bytes > _RESPONSE_BYTES_MAX
         self._buffer += data
         try:
             next(self._parser)

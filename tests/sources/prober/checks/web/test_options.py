@@ -62,6 +62,8 @@ async def test_status_may_match_any_of_several_ranges() -> None:
         ((OK_STATUS_LINE + b"\r\n" + b"x" * 70_000 + b"all ok",), False),
         ((OK_STATUS_LINE + b"\r\n" + b"x" * 65_530 + b"all ok",), True),
         ((CHUNKED_HEAD + b"zz\r\nall ok",), False),
+        ((CHUNKED_HEAD + b"1\r\nx\r\n" * 65_530 + b"6\r\nall ok\r\n",), True),
+        ((CHUNKED_HEAD + b"6\r\nall ok\r\n1;" + b"x" * 1_000_000,), True),
         ((b"HTTP/1.1 204 No Content\r\n\r\n",), False),
     ],
 )
@@ -69,7 +71,7 @@ async def test_expected_text_must_appear_in_first_64_kib(
     chunks: tuple[bytes, ...], is_healthy: bool
 ) -> None:
     async with endpoints.run_endpoint(endpoints.make_responder(*chunks)) as port:
-        monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
+        monitor = Monitor("http", "127.0.0.1", port, timeout_s=30, http=HttpOptions(body="all ok"))
         result = await http_check_paths.check_with_and_without_task(monitor)
     assert result.healthy is is_healthy
     assert result.message == (
