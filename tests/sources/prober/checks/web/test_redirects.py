@@ -336,3 +336,14 @@ def test_confined_credentials_follow_a_redirect_to_a_default_port(scheme: str, p
     target = http.evaluate_response(monitor, http.first_target(monitor), response, ())
     assert isinstance(target, http.RequestTarget)
     assert target.port == port
+
+
+async def test_redirect_to_the_same_host_keeps_the_server_name(trust_store: TrustStore) -> None:
+    responses = {"/healthz": "https://shop.example.org/health/", "/health/": 200}
+    options = HttpOptions(server_name="backend.example.org")
+    async with open_site(responses, "backend.example.org") as site:
+        monitor = Monitor(
+            "https", "127.0.0.1", site.port, host_header="shop.example.org", http=options
+        )
+        assert health_and_message(await http.check(monitor, trust_store)) == (True, "success")
+    assert site.requests == [("/healthz", "shop.example.org"), ("/health/", "shop.example.org")]
