@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from dnslb.api.text import plural
 from dnslb.model.balancers.auto_checks import is_options_check, is_website_check
+from dnslb.model.checks.check_secrets import CACHE_BUSTER
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
@@ -39,6 +40,8 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
         path_tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
+        if "?" in paths[0]:  # The query may be secret.
+            path_tip = f"append &{CACHE_BUSTER} to path to add a cache-busting parameter"
         if any(map(is_options_check, monitors)):
             return f"{path_tip} (OPTIONS requests are cached too)"
         return (
@@ -68,7 +71,7 @@ def describe_check_url(monitor: Monitor) -> str:
     """Return the URL that a check requests, with the server's address if the URL has a name."""
     if monitor.host_header is None:
         return monitor.url
-    return f"{monitor.protocol}://{monitor.host_header}{monitor.path} at {monitor.host}"
+    return f"{monitor.protocol}://{monitor.host_header}{monitor.shown_path} at {monitor.host}"
 
 
 class PassingCheck(NamedTuple):

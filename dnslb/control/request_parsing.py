@@ -12,6 +12,7 @@ from dnslb.api import codec
 from dnslb.api.codec import Malformed
 from dnslb.api.text import without_joiners
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import redact_selector
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.election.cluster import ClusterCommand
 from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
@@ -107,7 +108,7 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         raise Malformed(f"subjects: {kind} takes {expected_text}")
     command = Command(
         kind=kind,
-        subjects=subjects,
+        subjects=tuple(map(redact_selector, subjects)),
         by=issuer,
         reason=_parse_reason(fields),
         lb=_parse_text_field(fields, "lb") or None,

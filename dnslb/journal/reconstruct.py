@@ -19,6 +19,7 @@ from dnslb.decide.status.peer_changes import changes_between
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.journal.reader import OnSkip, log_skipped_line
+from dnslb.model.balancers.endpoint_input_parsing import redact_selector
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
@@ -141,7 +142,8 @@ class ReconstructedState:
     def _add_loadbalancer(self, line: line_format.LoadBalancerLine) -> None:
         self._lines_by_lb[line.name] = line
         lines_by_endpoint = self._endpoint_lines.setdefault(line.name, {})
-        lines_by_endpoint.update((endpoint.id, endpoint) for endpoint in line.endpoints)
+        # Up to 0.12.0, an id had the check's whole query or command.
+        lines_by_endpoint.update((redact_selector(e.id), e) for e in line.endpoints)
         decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
         history = self._decisions_by_lb.setdefault(line.name, deque(maxlen=DECISIONS_PER_LB_MAX))
         if not history or replace(history[-1], at_wall=decision.at_wall) != decision:

@@ -17,6 +17,7 @@ from dnslb.control.request_parsing import (
     parse_count_parameter,
     parse_flag_parameter,
 )
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import COMMAND_KINDS, Command
 
 
@@ -198,3 +199,9 @@ def test_query_flags_and_counts_are_parsed_and_validated() -> None:
     for invalid_value in ("-1", "x", "", "9" * 30, "٣"):
         with pytest.raises(Malformed, match="after: expected a whole number"):
             parse_count_parameter({"after": invalid_value}, "after")
+
+
+def test_secret_in_a_typed_url_does_not_enter_the_command() -> None:
+    command, _ = parse_command_fields(kind="drain", subjects=["http://192.0.2.1/?token=hunter"])
+    assert command.subjects == (Monitor("http", "192.0.2.1", 80, "/?token=hunter").url,)
+    assert "hunter" not in repr(command)

@@ -10,6 +10,7 @@ from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.incidents.labels import label_of
+from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import MORE, SEVERITIES, StatusAlert
 
@@ -35,6 +36,11 @@ def _exported(incidents: Iterable[tuple[str, Incident]]) -> Iterator[tuple[str, 
             yield scope, incident
 
 
+def _label_values(*texts: str) -> tuple[str, ...]:
+    """Return a series' labels without the digests of secrets, which would confirm a guess."""
+    return tuple(map(without_digests, texts))
+
+
 def _shorten(text: str) -> str:
     return text if len(text) <= _TEXT_LENGTH_MAX else f"{text[: _TEXT_LENGTH_MAX - 3]}..."
 
@@ -46,7 +52,8 @@ def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str
         title = alert_title(incident.kind, incident.severity)
         identity = (incident.kind, title, incident.subject or "dnslb")
         cause = _shorten(incident.summary)
-        series[incident.id, scope, incident.severity, *identity, cause] = len(incident.problems)
+        labels = _label_values(incident.id, scope, incident.severity, *identity, cause)
+        series[labels] = len(incident.problems)
     return series
 
 
@@ -65,7 +72,7 @@ def update_series(
     for _, incident in _exported(incidents):
         if (alerts := get_current_alerts(incident.id)) is not None:
             impact = _shorten(get_impact()) if incident.has_worsened and alerts else ""
-            series[incident.id, *_describe_now(incident, alerts), impact] = 1
+            series[_label_values(incident.id, *_describe_now(incident, alerts), impact)] = 1
     return series
 
 
@@ -77,7 +84,8 @@ def _describe_now(incident: Incident, alerts: Sequence[StatusAlert]) -> tuple[st
         others = f" (and {plural(len(alerts) - 1, 'other alert')})" if alerts[1:] else ""
         cause = f"Cause: {_shorten(alert.sentence).removesuffix('.')}{others}."
         # A shortened command would fail, or do only part of its work.
-        step = alert.next if len(alert.next) <= _TEXT_LENGTH_MAX else "see dnslbctl status"
+        is_whole = without_digests(_shorten(alert.next)) == alert.next
+        step = alert.next if is_whole else "see dnslbctl status"
         next_step = f" Next step: {step}" if step else ""
         return "" if label == incident.title else f"Now: {label}", cause + next_step
     origin = f"When it began: {_shorten(incident.summary)}"
@@ -130,4 +138,5 @@ def _alert_subject(alert: StatusAlert) -> str:
     facts = alert.facts
     if alert.kind == Kind.OUTAGE:
         return outage_subject(alert.subject, alert.severity, facts.names)
-    return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)
+    subject = facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)
+    return without_digests(subject)

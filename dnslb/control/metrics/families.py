@@ -28,7 +28,11 @@ from dnslb.control.metrics.alerts import (
     update_series,
     worsened_series,
 )
-from dnslb.control.metrics.endpoint_availability import AvailabilityTracker, EndpointTotals
+from dnslb.control.metrics.endpoint_availability import (
+    AvailabilityTracker,
+    EndpointTotals,
+    series_labels,
+)
 from dnslb.control.metrics.exposition import Family, Histogram, MetricType
 from dnslb.control.metrics.servers import (
     NO_SERVERS,
@@ -319,12 +323,13 @@ def _vote_counts(scrape: _Scrape) -> dict[tuple[str, ...], float]:
 def _endpoints_up(scrape: _Scrape) -> dict[tuple[str, ...], float] | None:
     if scrape.totals is None:
         return None
-    return {
-        (lb.name, ep_view.endpoint.label, ep_view.endpoint.address): ep_view.verdict.state == "up"
-        for lb in scrape.lbs
-        for ep_view in lb.endpoints
-        if ep_view.verdict.state != "unknown"
-    }
+    up_by_labels: dict[tuple[str, ...], float] = {}
+    for lb in scrape.lbs:
+        states = {(v.endpoint.label, v.endpoint.address): v.verdict.state for v in lb.endpoints}
+        for labels, state in zip(series_labels(lb.name, states), states.values(), strict=True):
+            if state != "unknown":
+                up_by_labels[labels] = state == "up"
+    return up_by_labels
 
 
 def _make_per_endpoint_getter(

@@ -7,6 +7,7 @@ with an uncertain cause is attributed to the configuration, and is held.
 
 The digests include the checks' ids, which can change with an upgrade. Migrated digests are
 therefore compared only by their addresses and priorities, until this release's own replace them.
+They are computed from the checks as the journal records them, so that a replay gets the same.
 
 A ``[discover]`` table stands for all of its names, which are not part of the configuration.
 
@@ -33,6 +34,7 @@ from dnslb.decide.changes.config_digests import (
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.redacted_checks import redact_load_balancer
 from dnslb.model.state.decision_rows import ConfigDigests
 from dnslb.model.state.decision_settings import Settings
 
@@ -102,7 +104,8 @@ class ActiveConfigTracker:
             if key in same:
                 self._local_digests[key] = old_digests[key]
             else:
-                self._local_digests[key] = load_balancer_digests(lb) + deletions.get(key, b"")
+                digests = load_balancer_digests(redact_load_balancer(lb))
+                self._local_digests[key] = digests + deletions.get(key, b"")
         if is_leader and self._last_inputs:
             names = {*old_digests, *self._local_digests}
             self._names_to_activate |= {
@@ -221,7 +224,8 @@ class ActiveConfigTracker:
     ) -> DigestComparison | None:
         if key not in digests.by_name:
             return None
-        sources = self._lbs_by_name.get(key, lb).sources
+        sources = redact_load_balancer(self._lbs_by_name.get(key, lb)).sources
+        lb = redact_load_balancer(lb)
         is_migrated = key in digests.migrated_names
         return DigestComparison(digests.by_name[key], lb, sources, is_migrated=is_migrated)
 

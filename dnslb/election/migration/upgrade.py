@@ -13,6 +13,7 @@ from dnslb.api.alert_titles import alert_label, display_subject, has_change_id
 from dnslb.election.migration.earlier_state import EarlierState, Facts, Guard, Pair, Row
 from dnslb.election.migration.override_copies import OverrideCopy, reconcile
 from dnslb.election.migration.pseudo_sources import unpack_sources
+from dnslb.model.balancers.endpoint_input_parsing import redact_selector
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.grouping import group_by
@@ -123,7 +124,22 @@ def _to_override_rows(
 ) -> dict[str, OverrideRecord]:
     rows = [{**row, "endpoint": subject} for (_, subject), row in copy_rows.items()]
     records = records_from_rows(convert(record_rows, dict[str, OverrideRecord]))
-    return records_to_rows(oldest_first(reconcile(records, convert(rows, list[OverrideCopy]))))
+    records = reconcile(records, convert(rows, list[OverrideCopy]))
+    return records_to_rows(oldest_first(map(_with_redacted_ids, records)))
+
+
+def _with_redacted_ids(record: OverrideRecord) -> OverrideRecord:
+    """Convert the endpoint ids, which had the whole query or command up to 0.12.0."""
+    covered = tuple(
+        replace(
+            coverage,
+            subject=redact_selector(coverage.subject),
+            first_checks=tuple(map(redact_selector, coverage.first_checks)),
+            check=redact_selector(coverage.check),
+        )
+        for coverage in record.covered
+    )
+    return replace(record, selector=redact_selector(record.selector), covered=covered)
 
 
 def _to_command_rows(rows: tuple[Row, ...]) -> dict[str, CommandRecord]:

@@ -59,7 +59,7 @@ from dnslb.journal.codec.line_format import (
     WakeupLine,
 )
 from dnslb.journal.codec.missing_kinds import with_check_kinds
-from dnslb.journal.codec.redaction import redact_monitors, redact_settings
+from dnslb.journal.codec.redaction import redact_discovered, redact_monitors, redact_settings
 from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -281,6 +281,8 @@ def _encode_event(event: Event) -> tuple[str, object]:
         case LeaseChanged(Lease() as lease):
             # The controller does not use the lease's expiry, and JSON cannot encode infinity.
             return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
+        case EndpointsDiscovered(found):
+            return "discovered", replace(event, found=redact_discovered(found))
         case _:
             return _NAME_BY_EVENT_TYPE[type(event)], event
 

@@ -1,69 +1,80 @@
-"""Removes secrets from the configuration before it enters the journal, which may be shared."""
+"""Removes the secrets of checks from what enters the journal, which may be shared."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
-from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from msgspec import structs
+
+from dnslb.model.balancers.discovered_names import Declaration, DeclaredNames, Discovered
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.checks.http_options import SourcedValue
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.balancers.redacted_checks import (
+    may_have_secrets,
+    redact_load_balancer,
+    redact_monitor,
+)
+from dnslb.model.checks.check_secrets import redact_query
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import State
+
+_Targets = tuple[Target, ...]
 
 
 def redact_settings(settings: Settings) -> Settings:
-    """Return the settings without secrets, or the same object if they cannot contain any."""
-    lbs = (*settings.loadbalancers, *settings.templates)
-    endpoints = (endpoint for lb in lbs for endpoint in (*lb.endpoints, *lb.configured_endpoints))
-    if not any(_may_have_secrets(endpoint.monitor) for endpoint in endpoints):
-        return settings
+    """Return the settings without secrets."""
     tables = (
-        replace(table, templates=tuple(map(_redact_loadbalancer, table.templates)))
+        replace(table, templates=tuple(map(redact_load_balancer, table.templates)))
         for table in settings.name_tables
     )
-    redacted_lbs = tuple(map(_redact_loadbalancer, settings.loadbalancers))
-    return replace(settings, loadbalancers=redacted_lbs, name_tables=tuple(tables))
+    return replace(
+        settings,
+        loadbalancers=tuple(map(redact_load_balancer, settings.loadbalancers)),
+        lingering=tuple(map(redact_load_balancer, settings.lingering)),
+        name_tables=tuple(tables),
+        anchors=tuple(map(redact_monitor, settings.anchors)),
+    )
 
 
 def redact_monitors(monitors: MonitorList) -> MonitorList:
     """Return the monitor list without secrets, or the same object if it cannot contain any."""
-    if not any(map(_may_have_secrets, monitors.monitors)):
+    if not any(map(may_have_secrets, monitors.monitors)):
         return monitors
-    return replace(monitors, monitors=tuple(map(_monitor, monitors.monitors)))
+    return replace(monitors, monitors=tuple(map(redact_monitor, monitors.monitors)))
 
 
-def _may_have_secrets(monitor: Monitor) -> bool:
-    if monitor.password is not None:
-        return True
-    return monitor.http is not None and (bool(monitor.http.headers) or monitor.http.ca is not None)
-
-
-def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
-    sources = tuple(replace(source, patterns=_redact_all(source.patterns)) for source in lb.sources)
-    auto_checks = AutoCheckSet(
-        _redact_all(lb.auto_checks.servers),
-        _redact_all(lb.auto_checks.checks),
-        _redact_all(lb.auto_checks.detection_only),
-        lb.auto_checks.never_passed,
-        lb.auto_checks.options_path,
-        lb.auto_checks.failed_addresses,
+def redact_discovered(discovered: Discovered) -> Discovered:
+    """Return the results of discovery without the queries of their checks."""
+    return replace(
+        discovered,
+        endpoints=_redact_sources(discovered.endpoints),
+        declarations=_redact_names(discovered.declarations),
+        claims=_redact_names(discovered.claims),
     )
-    endpoints = _redact_all(lb.endpoints)
-    discovered = _redact_all(lb.found)
-    return replace(lb, endpoints=endpoints, found=discovered, sources=sources, visits=auto_checks)
 
 
-def _redact_all(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-    return tuple(replace(endpoint, monitor=_monitor(endpoint.monitor)) for endpoint in endpoints)
+def redact_state(state: State) -> State:
+    """Return stored rows without the queries of discovered checks."""
+    return structs.replace(
+        state,
+        discovered_endpoints=_redact_sources(state.discovered_endpoints),
+        declarations=_redact_names(state.declarations),
+        claims=_redact_names(state.claims),
+    )
 
 
-def _monitor(monitor: Monitor) -> Monitor:
-    """Blank a monitor's login, header values and CA certificates. Its id does not change."""
-    if monitor.password is not None:
-        return replace(monitor, user="", password=SourcedValue(monitor.password.source, ""))
-    http = monitor.http
-    if http is None or not _may_have_secrets(monitor):
-        return monitor
-    headers = tuple((name, SourcedValue(value.source, "")) for name, value in http.headers)
-    ca = None if http.ca is None else SourcedValue(http.ca.source, "")
-    return replace(monitor, http=replace(http, headers=headers, ca=ca))
+def _redact_sources(targets_by_source: Mapping[str, _Targets]) -> dict[str, _Targets]:
+    return {source: _redact_targets(targets) for source, targets in targets_by_source.items()}
+
+
+def _redact_names(names: DeclaredNames) -> DeclaredNames:
+    return {name: tuple(map(_redact_declaration, entries)) for name, entries in names.items()}
+
+
+def _redact_declaration(entry: Declaration) -> Declaration:
+    return entry._replace(path=redact_query(entry.path), targets=_redact_targets(entry.targets))
+
+
+def _redact_targets(targets: _Targets) -> _Targets:
+    return tuple(t._replace(path=redact_query(t.path)) if "?" in t.path else t for t in targets)

@@ -16,6 +16,7 @@ from dnslb.election.state_codec import (
     to_bytes,
 )
 from dnslb.journal.codec.line_format import StoredStateLine
+from dnslb.journal.codec.redaction import redact_state
 from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import RecordDecisions, State
@@ -40,7 +41,7 @@ class StateLineEncoder:
         updated = structs.replace(change.updated, owned={key: state.owned[key] for key in new_keys})
         return StoredStateLine(
             at=now,
-            state=msgspec.Raw(to_bytes(SavedState(updated), was_stored=True).strip()),
+            state=msgspec.Raw(to_bytes(SavedState(redact_state(updated)), was_stored=True).strip()),
             gone=sorted(removed_keys(old_state.owned, state.owned, new_keys)),
             removed=dict(change.removed),
             replaced=change.replaced,

@@ -8,6 +8,7 @@ import re
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import Endpoint, address_of
 from dnslb.model.balancers.site_names import site_in, site_selector
+from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
 from dnslb.model.cname import CNAME, to_target
@@ -92,6 +93,14 @@ def normalize_selector(text: str) -> str:
     return text
 
 
+def redact_selector(text: str) -> str:
+    """Return an endpoint's URL or id without secrets, and any other text unchanged."""
+    if "://" not in text:
+        return text
+    selector = normalize_selector(text)
+    return text if selector == without_digests(selector) else selector
+
+
 def _parse_site(text: str) -> str:
     if (site := site_in(text)) is None:
         raise InvalidValue("not a site selector")
@@ -100,7 +109,12 @@ def _parse_site(text: str) -> str:
 
 def _parse_id(text: str) -> str:
     label, _, address = text.rpartition("=")
-    return Endpoint(_parse_monitor(normalize_url(label)), _parse_host(address)).id
+    monitor, host = _parse_monitor(normalize_url(label)), _parse_host(address)
+    # In a query or an argument, as in ?token=abc, the = is part of the check.
+    could_be_id = host != monitor.host and (host == address or not host.endswith("."))
+    if ("?" in monitor.path or " " in monitor.path) and not could_be_id:
+        raise InvalidValue("not an endpoint id")
+    return Endpoint(monitor, host).id
 
 
 def _parse_label(text: str) -> str:
@@ -119,4 +133,5 @@ def _parse_monitor(url: str) -> Monitor:
     """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
     if (match := _URL.fullmatch(url)) and (target := address_of(match[2], CNAME)):
         url = url[: match.start(2)] + target + url[match.end(2) :]
-    return Monitor.from_url(url, allow_names=True)
+    # A selector is only compared, so its command is never run.
+    return Monitor.from_url(url, allow_exec=True, allow_names=True)

@@ -5,7 +5,8 @@ The parameter is part of the check's path, so it needs no field in any wire form
 
 from __future__ import annotations
 
-CACHE_BUSTER = "dnslb-unique"
+from dnslb.model.checks.check_secrets import CACHE_BUSTER
+
 _QUERY_SUFFIXES = (f"?{CACHE_BUSTER}", f"&{CACHE_BUSTER}")
 
 

@@ -102,7 +102,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
         return cls(
             id=id_,
             kind=monitor.kind,
-            url=monitor.url,
+            url=monitor.secret_url,
             names=names,
             interval_s=monitor.interval_s,
             timeout_s=monitor.timeout_s,

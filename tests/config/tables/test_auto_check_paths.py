@@ -29,7 +29,7 @@ def test_path_keeps_the_published_name_and_the_interval(loader: ConfigLoader) ->
     page_monitor, port_monitor = load_monitors(
         loader, 'path = "/health?full=1"', AutoCheck("https", 443)
     )
-    assert page_monitor.url == "https://192.0.2.1:443/health?full=1"
+    assert page_monitor.secret_url == "https://192.0.2.1:443/health?full=1"
     assert (page_monitor.host_header, page_monitor.interval_s, port_monitor.url) == (
         WWW,
         10,

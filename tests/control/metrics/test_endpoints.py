@@ -109,3 +109,13 @@ async def test_a_scrape_between_two_statuses_counts_nothing_twice(daemon) -> Non
     await trio.lowlevel.checkpoint()
     await daemon.publish_status(5, www_lb())
     assert daemon.metric_values("down_seconds_total")[DOWN_ADDRESS] == 10
+
+
+@pytest.mark.parametrize("suffix", ["up", "outages_total"])
+async def test_checks_with_different_secrets_are_numbered_without_a_digest(daemon, suffix) -> None:
+    url = f"http://{UP_ADDRESS}:80/"
+    await daemon.publish_status(1, make_lb_view(NAME, ep(f"{url}?a"), ep(f"{url}?b", "down")))
+    metrics = collect_metrics(daemon.status, SINGLETON_CLUSTER, daemon.counters, BUILD_INFO, NOW)
+    samples = parse_samples("".join(family.text() for family in metrics))
+    labels = [endpoint for _, endpoint, _ in samples[f"dnslb_endpoint_{suffix}"]]
+    assert labels == [f"{url}?redacted", f"{url}?redacted (2)"]

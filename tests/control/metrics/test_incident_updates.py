@@ -57,3 +57,10 @@ def test_incident_without_alerts_has_no_impact() -> None:
 def test_long_command_is_not_cut() -> None:
     alert = WWW._replace(next="dnslbctl approve" + " 85daf824" * 40)
     assert describe(INCIDENT, [alert])[0][1].endswith("Next step: see dnslbctl status")
+
+
+def test_digest_of_a_secret_is_omitted() -> None:
+    url = "http://192.0.2.1:80/?redacted"
+    alert = WWW._replace(sentence=f"{url}-1f0c9a7e fails", next=f"dnslbctl clear {url}-1f0c9a7e")
+    cause = f"Cause: {url} fails. Next step: see dnslbctl status"
+    assert describe(INCIDENT, [alert])[0][1] == cause

@@ -131,3 +131,18 @@ def test_copy_without_providers_is_inherited_only_where_dnslb_has_not_written(
     (record,) = records_from_rows(state.apply(change).overrides)
     assert record.providers == ((WWW, "backup"), (WWW, "main"))
     assert record.lbs_without_providers == ()
+
+
+@pytest.mark.parametrize("kind", ["drain", "force-up"])
+@with_and_without_records
+def test_override_keeps_a_check_whose_id_had_a_secret(has_record: bool, kind: str) -> None:
+    url = f"http://{IP_2}:80/health?token=hunter"
+    record = DRAIN | {"kind": kind, "selector": url, "lb": WWW, "providers": [[WWW, ""]]}
+    record["covered"] = [{"lb": WWW, "subject": url}]
+    copy = DRAIN | {"kind": kind, "lb": WWW, "endpoint": url, "match": "check", "decided_for": [""]}
+    state = migrated_overrides([copy], record, has_record)
+    assert "hunter" not in repr(state)
+    sim = start(state, make_balancer(WWW, IP_1, url))
+    (migrated_record,) = records_from_rows(sim.state.overrides)
+    assert [coverage.match for coverage in migrated_record.covered] == ["check"]
+    assert sim.dns(WWW) == ((IP_1,) if kind == "drain" else (IP_1, IP_2))

@@ -8,8 +8,9 @@ from dnslb.advice.response_origin import LOGIN_ADVICE
 from dnslb.api.text import join_limited
 from dnslb.cli.init.probes.app_response_detection import is_cache_hit
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange, Obstacle
+from dnslb.model.checks.check_secrets import CACHE_BUSTER
 from dnslb.model.checks.response_origin import passed_through_cache
-from dnslb.net.http.cache_busting import CACHE_BUSTER, has_unique_query
+from dnslb.net.http.cache_busting import has_unique_query
 
 PATHS_SHOWN_MAX = 8
 _PATH_ADVICE = "set the check's path to a health endpoint of the application"

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
@@ -140,9 +141,9 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
         "exec://[2001:db8::1]/usr/lib/check_x -H {host}",
     ):
         endpoint = Endpoint(monitor(url), "192.0.2.9")
-        assert endpoint.label == url
+        assert endpoint.monitor.secret_url == url
         assert Endpoint.from_id(endpoint.id).id == endpoint.id
-        assert endpoint.matches_selector(url)
+        assert endpoint.matches_selector(normalize_selector(url))
     assert monitor(url).argv == ("/usr/lib/check_x", "-H", "2001:db8::1")
 
 
