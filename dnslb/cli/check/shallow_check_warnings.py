@@ -48,8 +48,9 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
                 if result.reason.kind == "connect-only":
                     warnings[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
-                        f"({result.reason.detail}). Until the server has replied in that protocol, "
-                        "dnslb treats the endpoint as up whenever its port is open"
+                        f"({result.reason.detail}). Until one of the name's servers has replied "
+                        "in that protocol, dnslb treats the endpoint as up whenever its port is "
+                        "open"
                     )
                 elif result.reason.kind == "login-refused":
                     warnings[monitor] = (

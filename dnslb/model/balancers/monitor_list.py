@@ -8,7 +8,7 @@ agents use until they fetch the list again.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, fields
 from functools import cached_property
 from itertools import compress, count
@@ -75,6 +75,26 @@ def _add_own_names(names: dict[str, None], name: str, endpoint: Endpoint) -> Non
             names[endpoint.address] = None
 
 
+def _add_peer_names(
+    loadbalancers: Iterable[LoadBalancer], names_of: Callable[[Monitor], dict[str, None]]
+) -> None:
+    """Give each check that has a `Monitor.exchange` the names that it shares with its peers.
+
+    If one server has an exchange on several ports, some may expect TLS or a PROXY header. Only
+    checks of the same port are then peers, and their name ends with that port.
+    """
+    for lb in loadbalancers:
+        monitors = [e.monitor for e in (*lb.endpoints, *lb.removed) if e.monitor.exchange]
+        if not monitors:
+            continue
+        ports = {(m.exchange, m.host, m.port) for m in monitors}
+        port_counts = Counter((exchange, host) for exchange, host, _ in ports)
+        multiport_exchanges = {exchange for (exchange, _), n in port_counts.items() if n > 1}
+        for monitor in monitors:
+            suffix = f":{monitor.port}" if monitor.exchange in multiport_exchanges else ""
+            names_of(monitor)[plain_name(lb.name) + suffix] = None
+
+
 def _shared_length(first: Iterable[Monitor], second: Iterable[Monitor], length_max: int) -> int:
     """Return for how many items two sequences begin with the same objects."""
     return min(next(compress(count(), map(is_not, first, second)), length_max), length_max)
@@ -93,7 +113,7 @@ class MonitorList:
     names: tuple[tuple[str, ...], ...] = ()
     """For each monitor, its published names and addresses, to which it may follow redirects.
 
-    Optional.
+    A service or DNS check has the names from `_add_peer_names` instead. Optional.
     """
 
     @classmethod
@@ -129,6 +149,7 @@ class MonitorList:
             for e in (*lb.auto_checks.checks, *lb.auto_checks.detection_only, *lb.removed):
                 if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
                     name_index.add_neighbours(names[index_for(e.monitor)], name, e.address)
+        _add_peer_names(loadbalancers, lambda monitor: names[index_for(monitor)])
         for anchor in anchors:
             index_for(anchor)
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.

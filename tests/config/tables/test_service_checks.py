@@ -50,6 +50,7 @@ def test_only_the_go_agent_gets_a_service_check_as_a_tcp_check(loader: ConfigLoa
     (tcp_json,) = wire_checks(tcp_monitors)
     assert wire_checks(smtp_monitors) == [
         {**tcp_json, "id": f"{tcp_json['id']}-smtp", "service": "smtp", "greeting_s": 10}
+        | {"names": ["db.example.org"]}
     ]
 
 

@@ -1,10 +1,12 @@
 """The ``dns`` check, which sends one query over UDP.
 
-With a name, the server must resolve it. Without one, any response counts, even REFUSED, except for
-SERVFAIL, which is what a proxy without a backend returns. That query is for a new name each time,
-so that no cache can respond. The name is below ``localhost`` (RFC 6761 6.3) and recursion is not
-requested, so resolvers neither look it up nor log it. (The class CHAOS would not do: BIND limits
-its rate.)
+With a name, the server must resolve it. An empty answer fails once any server of the load balancer
+has returned a record; until then, the name may just have no A record.
+
+Without a name, any response counts, even REFUSED, except for SERVFAIL, which is what a proxy
+without a backend returns. That query is for a new name each time, so that no cache can respond. The
+name is below ``localhost`` (RFC 6761 6.3) and recursion is not requested, so resolvers neither look
+it up nor log it. (The class CHAOS would not do: BIND limits its rate.)
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import trio
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns import wire
+from dnslb.sources.prober.checks.service_base import ServiceContext, soft_deadline
 from dnslb.sources.prober.result import (
     PASS_RESULT,
     CheckResult,
@@ -32,8 +35,29 @@ _RECURSION_AVAILABLE = 0x0080
 SERVFAIL_RESULT = failed("the server returned SERVFAIL; if it is a DNS proxy, check its backends")
 
 
-async def check(monitor: Monitor) -> CheckResult:
+async def check(monitor: Monitor, context: ServiceContext) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
+    deadline = soft_deadline(monitor)
+    response = await _query(monitor)
+    if isinstance(response, CheckResult):
+        return response
+    if not (name := monitor.path[1:]):
+        return SERVFAIL_RESULT if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
+    if response.rcode != dns.rcode.NOERROR:
+        return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
+    history = context.history_of(monitor)
+    if response.answer:
+        history.record_reply()
+    if response.answer or response.flags & wire.TRUNCATED:
+        return PASS_RESULT
+    if not response.flags & (wire.AUTHORITATIVE | _RECURSION_AVAILABLE):
+        return failed(f"the query for {name} returned only a referral to other name servers")
+    await history.wait_for_peers(deadline)
+    return failed(f"the query for {name} returned no records") if history.has_reply else PASS_RESULT
+
+
+async def _query(monitor: Monitor) -> wire.DnsResponse | CheckResult:
+    """Return the server's response, or the result of a check that gets no valid one."""
     name = monitor.path[1:]
     message_id = secrets.randbits(16)
     if name:
@@ -59,7 +83,10 @@ async def check(monitor: Monitor) -> CheckResult:
                 return immediate_error_result(error.errno or 0)
             try:
                 with trio.move_on_after(monitor.timeout_s / QUERY_ATTEMPTS):
-                    return _evaluate_response(await _receive_response(sock, request), request, name)
+                    datagram = await _receive_response(sock, request)
+                    return wire.parse_response(datagram, request, ignore_trailing=True)
+            except wire.BadMessage:
+                return failed("the response is not valid DNS")
             except OSError as error:  # an ICMP error, such as "port unreachable"
                 return delayed_error_result(error.errno or 0)
 
@@ -69,18 +96,3 @@ async def _receive_response(sock: trio.socket.SocketType, request: wire.DnsReque
     while (datagram := await sock.recv(_DATAGRAM_BYTES_MAX))[:2] != request.wire[:2]:
         pass
     return datagram
-
-
-def _evaluate_response(datagram: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
-    try:
-        response = wire.parse_response(datagram, request, ignore_trailing=True)
-    except wire.BadMessage:
-        return failed("the response is not valid DNS")
-    if not name:
-        return SERVFAIL_RESULT if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
-    if response.rcode != dns.rcode.NOERROR:
-        return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
-    final_response_flags = wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
-    if response.answer or response.flags & final_response_flags:
-        return PASS_RESULT
-    return failed(f"the query for {name} returned only a referral to other name servers")

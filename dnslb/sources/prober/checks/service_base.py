@@ -1,8 +1,8 @@
 """What all service checks (``redis://``, ``smtp://``...) share.
 
-Such an endpoint may name a port that speaks TLS or expects the PROXY protocol. A server that has
-never replied in the service's protocol is therefore healthy if it accepts the connection, and the
-result has a reason of the kind ``connect-only``.
+Such an endpoint may name a port that speaks TLS or expects the PROXY protocol. Until some server of
+the name has replied in the service's protocol, a server is therefore healthy if it accepts the
+connection, and the result has a reason of the kind ``connect-only``.
 
 Any reply in that protocol counts at once. Each check lists the errors that mean "cannot serve",
 which fail it, and those that only refuse the login. Other errors pass with a notice.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import socket
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Collection, Container
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -24,9 +24,14 @@ from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
-from dnslb.sources.prober.checks.spoken_protocols import SeenProtocolStore, ServerKey
+from dnslb.sources.prober.checks.spoken_protocols import (
+    ReplyHistory,
+    SeenProtocolStore,
+    ServerKey,
+    server_key,
+)
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, inconclusive
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed, inconclusive
 
 SOFT_TIMEOUT_FRACTION = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
@@ -129,8 +134,15 @@ class ServerStates:
         self.retain(())
 
 
-def server_key(monitor: Monitor) -> ServerKey:
-    return monitor.host, monitor.port, monitor.service
+class ServiceContext(NamedTuple):
+    """What a service check or a DNS check needs besides its monitor; see `CheckContext`."""
+
+    states: ServerStates
+    names: Collection[str]
+    services: CheckServices | None
+
+    def history_of(self, monitor: Monitor) -> ReplyHistory:
+        return ReplyHistory(self.states.seen_protocols, monitor, self.names)
 
 
 def soft_deadline(monitor: Monitor) -> float:
@@ -139,27 +151,31 @@ def soft_deadline(monitor: Monitor) -> float:
 
 
 async def run_exchange(
-    exchange: Exchange, session: Session, states: ServerStates, deadline: float
+    exchange: Exchange, session: Session, context: ServiceContext, deadline: float
 ) -> Reply:
     """Run a protocol exchange on an open connection, and return its outcome.
 
-    Silence or a foreign response fails the check only if the server has spoken the protocol before;
-    the module's docstring explains why.
+    Silence or a foreign response fails the check only if a server of the name has spoken the
+    protocol; the module's docstring explains why.
     """
-    key = server_key(session.monitor)
-    msg = "no response in time"
-    has_responded = key in states.seen_protocols
+    history = context.history_of(session.monitor)
+    failure = failed("no response in time")
     session.soft_deadline_mono = deadline
-    with trio.CancelScope(deadline=math.inf if has_responded else deadline) as session.cancel_scope:
+    session.cancel_scope = trio.CancelScope(deadline=math.inf if history.has_reply else deadline)
+    with session.cancel_scope:
         try:
             session.fallback_outcome = await exchange(session)
-        except CheckFailed as failure:
-            if has_responded or session.fallback_outcome or failure.result.healthy is None:
-                return Reply(failure.result)
-            msg = failure.result.message
+        except CheckFailed as error:
+            failure = error.result
+            if session.fallback_outcome or failure.healthy is None:
+                return Reply(failure)
     if session.fallback_outcome is not None:
-        states.seen_protocols.add(key)
+        history.record_reply()
         return session.fallback_outcome
+    await history.wait_for_peers(deadline)
+    if history.has_reply:
+        return Reply(failure)
+    msg = failure.message
     if session.monitor.role is not None:
         return Reply(inconclusive(f"the role is unknown: the server has never spoken Redis: {msg}"))
     return Reply(CheckResult(True, Reason("connect-only", msg)))
@@ -168,8 +184,7 @@ async def run_exchange(
 async def check(
     exchange: Exchange,
     monitor: Monitor,
-    states: ServerStates,
-    services: CheckServices | None,
+    context: ServiceContext,
     *,
     may_idle: bool = False,
 ) -> CheckResult:
@@ -178,6 +193,7 @@ async def check(
     With ``may_idle``, a monitor that sets ``hold`` keeps its connection instead of saying goodbye.
     """
     deadline = soft_deadline(monitor)
+    services = context.services
     wants_idle = may_idle and bool(monitor.hold)
     keep_open = wants_idle and services is not None and services.begin(monitor.port)
     try:
@@ -188,7 +204,7 @@ async def check(
     try:
         if services is not None:
             services.connected()
-        result, quit_message = await run_exchange(exchange, session, states, deadline)
+        result, quit_message = await run_exchange(exchange, session, context, deadline)
         if services is not None and keep_open and result.healthy:
             services.keep(session.sock)
             is_socket_kept = True

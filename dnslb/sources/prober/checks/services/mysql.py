@@ -26,12 +26,11 @@ from dnslb.sources.prober.checks.buffered_connection import Connection, unexpect
 from dnslb.sources.prober.checks.service_base import (
     Reply,
     ServerState,
-    ServerStates,
+    ServiceContext,
     Session,
     quote_error,
     tolerated_error,
 )
-from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
 REFUSED_RETRY_S = 300.0
@@ -73,12 +72,10 @@ def is_greeting(data: bytes) -> bool:
     return data[2:4] == b"\0\0" and data[4:5] in (_GREETING_PACKET_TYPE, _ERROR)
 
 
-async def check(
-    monitor: Monitor, states: ServerStates, services: CheckServices | None
-) -> CheckResult:
+async def check(monitor: Monitor, context: ServiceContext) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
     deadline = service_base.soft_deadline(monitor)
-    state = states.state_for(monitor)
+    state = context.states.state_for(monitor)
     async with state.lock:
         if (session := state.unfinished_session) is None:
             is_backing_off = mono_s() < state.login_refused_mono + REFUSED_RETRY_S
@@ -95,10 +92,10 @@ async def check(
             _enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
             session = state.unfinished_session = Session(sock, monitor)
-        if services is not None:
-            services.connected()
+        if context.services is not None:
+            context.services.connected()
         exchange = partial(_log_in_and_close, state)
-        return (await service_base.run_exchange(exchange, session, states, deadline)).result
+        return (await service_base.run_exchange(exchange, session, context, deadline)).result
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:

@@ -22,8 +22,9 @@ from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, Role, Service
 from dnslb.sources.prober.checks.dns import SERVFAIL_RESULT
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.service_base import ServerStates, server_key
+from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.spoken_protocols import server_key
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
