@@ -400,12 +400,12 @@ class ServerWatch:
         """
         if self._last_mismatch.is_unanswered or self._has_older_serial:
             return True
-        answers = self.served_values()
-        return any(
-            expected.rrset is not None and not set(expected.rrset.values).isdisjoint(answers[key])
-            for key, expected in self.missing.items()
-            if key in answers
-        )
+        for key, served_values in self.served_values().items():
+            expected = self.missing[key]
+            written_values = expected.rrset.values if expected.rrset else ()
+            if not set(served_values).isdisjoint((*written_values, *expected.endpoint_addresses)):
+                return True
+        return False
 
     def to_lag(
         self, now_mono: float, timeout_s: float, reload_s: float, *, is_new_here: bool

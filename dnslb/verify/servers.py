@@ -72,6 +72,7 @@ class ServerFinder:
     - ``port``: the port of the servers in the NS records.
     - ``auto_detects``: it is unknown which servers load the zone, as with zone files, so a server
       on this machine is tried as well.
+    - ``guesses``: the servers in the NS records may not serve what dnslb writes, as with a script.
     - ``select_own``: removes the servers of other providers from those that were found; see
       `dnslb.verify.zone_copies`.
     """
@@ -87,6 +88,7 @@ class ServerFinder:
         look_up_addresses: NameResolver | None = None,
         port: int = 53,
         auto_detects: bool = False,
+        guesses: bool = False,
         select_own: SelectServers | None = None,
     ) -> None:
         self._client = client
@@ -97,6 +99,7 @@ class ServerFinder:
         self._look_up_addresses = look_up_addresses or resolve_addresses
         self._port = port
         self._auto_detects = auto_detects
+        self._guesses = guesses
         self._select_own = select_own
 
     async def find(self, zone: str) -> ZoneServers:
@@ -152,7 +155,9 @@ class ServerFinder:
         if not hosts:
             raise NameServersUnknown(f"no name servers are known for {zone}")
         addresses = [(host, self._port) for host in sorted(hosts)]
-        return _require_servers(await self._resolve(addresses, primary, source))
+        listed = _require_servers(await self._resolve(addresses, primary, source))
+        servers = tuple(server._replace(detected=self._guesses) for server in listed.servers)
+        return ZoneServers(servers, listed.skip_reasons)
 
     async def _fetch_own_hosts(
         self, zone: str, primary: Iterable[NameServer]

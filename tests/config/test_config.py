@@ -439,25 +439,17 @@ def test_file_zones_maps_zones_to_paths(loader: ConfigLoader) -> None:
 def test_verification_can_be_switched_off(loader: ConfigLoader) -> None:
     config = loader.load('verify-servers = "off"')
     assert not config.verify.enabled
-    assert config.unverified_reason(Capabilities(verifiable=True)) == "verify-servers is off"
+    assert config.to_provider_settings(Capabilities()).unverified == "verify-servers is off"
     assert loader.problems('verify-servers = ["off", "192.0.2.53"]') == [
         "dnslb.toml:1: verify-servers: off cannot be combined with a list of servers"
     ]
-
-
-def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: ConfigLoader) -> None:
-    config = loader.load("")
-    assert config.unverified_reason(Capabilities(verifiable=True)) is None
-    assert "set --verify-servers" in str(config.unverified_reason(Capabilities()))
-    explicit_config = loader.load('verify-servers = "192.0.2.53"')
-    assert explicit_config.unverified_reason(Capabilities()) is None
 
 
 def test_authoritative_verifies_any_provider_at_the_servers_of_the_zone(
     loader: ConfigLoader,
 ) -> None:
     config = loader.load('verify-servers = "authoritative"')
-    assert config.unverified_reason(Capabilities()) is None
+    assert config.verify.enabled
     assert (config.verify.servers, config.guesses_name_servers) == ((), False)
     assert loader.problems('verify-servers = ["authoritative", "192.0.2.53"]') == [
         "dnslb.toml:1: verify-servers: authoritative cannot be combined with a list of servers"

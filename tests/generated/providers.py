@@ -70,7 +70,7 @@ class SimulatedProvider:
         network.services[self._name_server_ips[1], 53] = Service(secondary.respond)
         self.settings: dict[str, object] = getattr(self, f"_serve_{provider.kind}")()
         """The settings that select this provider."""
-        if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare"):
+        if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare", "exec"):
             self.settings["verify-servers"] = "off"
         # A script does not show its NS records, so `dnslb check` asks for the others' servers.
         is_beside_script = any(

@@ -217,6 +217,19 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     assert harness.lagging_servers[0].is_fault == is_fault
 
 
+async def test_guessed_server_that_keeps_a_replaced_endpoint_is_at_fault(
+    start_verifier: StartVerifier, autojump_clock: MockClock
+) -> None:
+    """After a failover to a standby, it returns none of the addresses that were written."""
+    harness = start_verifier(DETECTED_NS)
+    harness.servers.set_records(OLD)
+    expected = harness.make_expectations(values=NEW_IPS)[key()]
+    harness.watch.expect_nowait(ZONE, {key(): expected._replace(endpoint_addresses=OLD + NEW_IPS)})
+    await trio.sleep(100)
+    (lag,) = harness.lagging_servers
+    assert (lag.overdue, lag.is_fault) == (True, True)
+
+
 async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:

@@ -28,7 +28,7 @@ def _relies_on_ns_records(provider: Config) -> bool:
     section = provider.section
     if section is None or not provider.verify.enabled or provider.verify.servers:
         return False
-    return section.knows_name_servers and not section.own_host_pattern
+    return not section.own_host_pattern
 
 
 def _are_rivals(provider: Config, other: Config) -> bool:

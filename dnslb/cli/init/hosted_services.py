@@ -61,7 +61,6 @@ _AUTODNS_SETTINGS = {
 _LEXICON_SETTINGS = {
     "provider": "exec",
     "exec-command": "/opt/lexicon/bin/python /usr/local/bin/dnslb-lexicon /etc/dnslb/lexicon.yml",
-    "verify-servers": "authoritative",
 }
 _OVH_VARIABLES = (
     "LEXICON_OVH_AUTH_APPLICATION_KEY",

@@ -36,7 +36,7 @@ def make_verifier(
     config: Config, bundle: ProviderBundle, clock: Clock, get_other_copies: OtherCopies
 ) -> Verifier | None:
     """Create the verifier for the provider's name servers, or None if verification is off."""
-    if config.unverified_reason(bundle.provider.capabilities) is not None:
+    if not config.verify.enabled:
         return None
     from dnslb.verify.answer_history import AnswerHistory
     from dnslb.verify.periodic import DnsVerifier
@@ -106,7 +106,8 @@ def make_dns_clients(
         get_primary=lambda: primary.server if primary else None,
         provider=provider.name_servers if isinstance(provider, features.NameServers) else None,
         look_up_addresses=resolve_name_server,
-        auto_detects=config.guesses_name_servers,
+        auto_detects=config.guesses_name_servers and config.file is not None,
+        guesses=config.guesses_name_servers,
         select_own=select_own,
     )
     return client, finder

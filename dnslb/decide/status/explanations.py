@@ -212,6 +212,11 @@ def _outdated_server_next_step(lag: ServerLag, provider: str, zone_count: int) -
             "if you edited the file, increase its serial and reload the zone; otherwise check "
             "which file and view the server uses"
         )
+    if provider == "exec" and lag.serials is None:
+        return (
+            "check that the changes of exec-command reach that server; if it does not serve "
+            "them, list the servers that do in verify-servers"
+        )
     if lag.serials is not None and delta == 0:
         if provider == "bind":  # BIND increments the serial itself.
             return (

@@ -148,7 +148,7 @@ class _StoredPropagation(msgspec.Struct, omit_defaults=True):
 
     @classmethod
     def from_confirmation(cls, confirmation: ConfirmedRRset) -> _StoredPropagation:
-        key, rrset, plan_id, applied_mono, applied_wall, _ = confirmation.expected
+        key, rrset, plan_id, applied_mono, applied_wall, *_ = confirmation.expected
         rows = _rrsets_to_rows((rrset,)) if rrset else []
         return cls(key, plan_id, applied_mono, applied_wall, confirmation.propagation_s, rows)
 

@@ -299,7 +299,6 @@ def _sim_provider(provider: ProviderSettings) -> ProviderSettings:
         fenced=False,
         marked=False,
         calls_per_s=None,
-        verifiable=False,
         call_limits=None,
     )
     return replace(provider, capabilities=capabilities)

@@ -146,7 +146,6 @@ class Rfc2136Provider(
             batch_max=BATCH_SIZE_MAX,
             zones_at_once=PARALLEL_UPDATES_MAX,
             write_s_max=0.0 if uses_marker else UPDATE_TIMEOUT_S,
-            verifiable=True,
             pause_s=0.05,
             refused_s_max=REFUSAL_RETRY_S_MAX,
             probes_rrsets=True,

@@ -221,7 +221,6 @@ class PowerDnsProvider(
         capabilities = Capabilities(
             zones_at_once=http_api.CONNECTIONS_MAX,
             write_s_max=http_api.WRITE_TIMEOUT_S,
-            verifiable=True,
         )
         super().__init__(service, owner_id, capabilities, clock=clock)
         self.service = service

@@ -112,7 +112,7 @@ class ZoneFileProvider(
         command = None if dry_run else configured_command
         self._dry_run = dry_run
         pause_s = 0.05 if command is None else 1.0
-        self.capabilities = Capabilities(shared=is_shared, verifiable=True, pause_s=pause_s)
+        self.capabilities = Capabilities(shared=is_shared, pause_s=pause_s)
         self._clock = clock = clock or Clock()
         self._probe = ReloadProbe(
             query_text,

@@ -276,7 +276,7 @@ def test_ovh_gets_the_lexicon_script_instead_of_a_class_with_a_gap(tmp_path: Pat
     config = load_config(["-cfg", str(path)], dict.fromkeys(variables, "not-a-secret"))
     assert isinstance(config.section, ExecConfig)
     assert (config.section.zones, len(config.section.variables)) == (("a.example", "b.example"), 3)
-    assert config.verify.uses_ns_records
+    assert config.verify.enabled
     assert "docs/providers/exec.md" in path.read_text()
 
 

@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 import trio
@@ -15,6 +15,7 @@ import trio
 from dnslb.cli.check import main as check
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
+from dnslb.daemon.publish.verification import make_dns_clients, make_verifier
 from dnslb.errors import (
     OutcomeUnknown,
     ProviderConflict,
@@ -27,6 +28,8 @@ from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
+from dnslb.verify import servers
+from dnslb.verify.dns_query import NameServer
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.conformance.provider import (
     API,
@@ -472,3 +475,19 @@ async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> Non
     hosts_file.write_text(f"192.0.2.1 nas {WWW}\n")
     with pytest.raises(ProviderError, match="must be alone on its line"):
         await make_hosts_file_provider(hosts_file).read(ZONE, MANAGED_NAMES)
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_guess"), [("", True), ('verify-servers = "authoritative"', False)]
+)
+async def test_changes_are_verified_at_the_servers_in_the_ns_records(
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, setting: str, is_guess: bool
+) -> None:
+    monkeypatch.setattr(servers, "resolve_name_servers", AsyncMock(return_value=("ns.example",)))
+    monkeypatch.setattr(servers, "resolve_addresses", AsyncMock(return_value=("127.0.0.9",)))
+    config = loader.load(SETTINGS + setting)
+    bundle = make_provider_bundle(config, Clock())
+    assert make_verifier(config, bundle, Clock(), lambda zone: ()) is not None
+    _, finder = make_dns_clients(config, bundle)
+    server = NameServer("127.0.0.9", 53, "ns.example", detected=is_guess)
+    assert (await finder.find(ZONE)).servers == (server,)

@@ -72,8 +72,4 @@ def test_without_ownership_there_is_no_fence() -> None:
     with pytest.raises(InvalidValue, match="shorter owner-id"):
         OctodnsProvider("a.B", {}, "o" * 300)
     capabilities = OctodnsProvider("a.B", {}, "o").capabilities
-    assert (capabilities.fenced, capabilities.shared, capabilities.verifiable) == (
-        False,
-        True,
-        True,
-    )
+    assert (capabilities.fenced, capabilities.shared) == (False, True)
