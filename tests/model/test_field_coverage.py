@@ -130,7 +130,7 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
         "Monitor.service": "the scheme of the endpoint's URL",
         "Monitor.kind": "derived: the endpoint is a bare address or a URL",
         "Monitor.has_own_expect": "derived: a bare address has expect",
-        "Monitor.greeting_s": "derived: an SMTP check without a timeout",
+        "Monitor.greeting_s": "derived: an SMTP check",
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",

@@ -47,6 +47,7 @@ from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, TCP_PROTOCOLS, ProxyVersion
 from dnslb.model.checks.service_protocols import (
+    SCRIPTABLE_SERVICES,
     SMTP_GREETING_TIMEOUT_S,
     Role,
     Service,
@@ -98,13 +99,19 @@ class MonitorOptions(NamedTuple):
     @property
     def for_targets(self) -> MonitorFields:
         """The options for discovered TCP targets, which are Redis servers if ``role`` is set."""
-        has_script = "send" in self.tcp or "expect_text" in self.tcp
-        return self.for_url("", "redis") if "role" in self.redis and not has_script else self.tcp
+        is_redis = "role" in self.redis and not self._has_script
+        return self.for_url("", "redis") if is_redis else self.tcp
+
+    @property
+    def _has_script(self) -> bool:
+        return "send" in self.tcp or "expect_text" in self.tcp
 
     def for_url(self, url: str, service: Service | None) -> MonitorFields:
+        if service in SCRIPTABLE_SERVICES and self._has_script:
+            return self.tcp
         tcp_options = self.common.copy()
         tcp_options["proxy_protocol"] = self.tcp.get("proxy_protocol", "")
-        if service == "smtp" and "timeout_s" not in self.common:
+        if service in ("smtp", "smtps"):
             tcp_options["greeting_s"] = SMTP_GREETING_TIMEOUT_S
         if service is not None:
             redis_options: MonitorFields = self.redis if service == "redis" else {}

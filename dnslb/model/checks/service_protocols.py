@@ -9,12 +9,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, get_args
 
-Service = Literal["imap", "ldap", "mqtt", "mysql", "postgres", "redis", "smtp", "ssh"]
+TlsService = Literal["amqps", "imaps", "ldaps", "mqtts", "pop3s", "sips", "smtps"]
+"""The services whose connections start with a TLS handshake."""
+Service = Literal[
+    "ftp", "imap", "ldap", "mqtt", "mysql", "pop3", "postgres", "redis", "smtp", "ssh", TlsService
+]
 SERVICES: tuple[Service, ...] = get_args(Service)
+TLS_SERVICES: frozenset[Service] = frozenset(get_args(TlsService))
+SCRIPTABLE_SERVICES: frozenset[Service] = frozenset({"ftp", "pop3", *TLS_SERVICES})
+"""The schemes that are a ``tcp`` check in a load balancer with ``send`` or ``expect-text``."""
 Role = Literal["primary", "replica"]
 ROLES: tuple[Role, ...] = get_args(Role)
 SMTP_GREETING_TIMEOUT_S = 10.0
-"""How long an SMTP check without a configured timeout may wait for the greeting.
+"""How long an SMTP check may wait for the greeting, even if its timeout is shorter.
 
 Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s.
 """

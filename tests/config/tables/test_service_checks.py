@@ -142,16 +142,22 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: ConfigLoader) -> None:
     ]
 
 
-def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: ConfigLoader) -> None:
-    smtp_toml = 'endpoints = ["smtp://192.0.2.1"]\n'
-    monitor_list = load_wire_monitors(
-        loader, f'{smtp_toml}[lb."b.example.org"]\n{smtp_toml}timeout = 1'
-    ).monitors
-    assert [(monitor.timeout_s, monitor.time_limit_s) for monitor in monitor_list.monitors] == [
-        (1, 10),
-        (1, 1),
-    ]
-    assert len(set(monitor_list.ids)) == 2
+@pytest.mark.parametrize(
+    ("scheme", "timeout_s", "limit_s"),
+    [("smtp", 1, 10), ("smtps", 5, 10), ("submission", 20, 20), ("imap", 5, 5)],
+)
+def test_smtp_waits_at_least_ten_seconds_for_the_greeting(
+    loader: ConfigLoader, scheme: str, timeout_s: int, limit_s: int
+) -> None:
+    toml = f'endpoints = ["{scheme}://192.0.2.1"]\ntimeout = {timeout_s}'
+    (monitor,) = load_wire_monitors(loader, toml).monitors.monitors
+    assert (monitor.timeout_s, monitor.time_limit_s) == (timeout_s, limit_s)
+
+
+def test_script_replaces_the_greeting_of_pop3(loader: ConfigLoader) -> None:
+    toml = 'endpoints = ["pop3://192.0.2.1"]\nexpect-text = "+OK mail1"'
+    (monitor,) = load_wire_monitors(loader, toml).monitors.monitors
+    assert (monitor.scheme, monitor.expect_text) == ("tcp", "+OK mail1")
 
 
 def test_redis_login_needs_no_role(loader: ConfigLoader) -> None:

@@ -29,7 +29,9 @@ LOG_LINES_PER_CHECK = {
     "postgres": 0,
     "mysql": 0,
     "smtp": 2,
+    "smtps": 2,
     "imap": 1,
+    "imaps": 1,
     "ssh": 1,
     "ldap": 0,
     "mqtt": 3,
@@ -177,14 +179,19 @@ async def test_pooler_that_reports_a_failed_database_is_down() -> None:
         assert (await wait_message(monitor, "login has been failing")).healthy is False
 
 
-async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() -> None:
+async def test_postscreen_passes_and_sees_no_early_command() -> None:
     with running_server("postscreen") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
-        await wait_message(monitor, "success")
         await wait_message(replace(monitor, greeting_s=SMTP_GREETING_TIMEOUT_S), "success")
         log = "\n".join(await wait_for_stable_log(server))
     assert "PASS NEW" in log
     assert "PREGREET" not in log
+
+
+async def test_postscreen_fails_if_the_server_behind_it_cannot_start() -> None:
+    with running_server("postscreen-with-broken-smtpd") as server:
+        monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp", greeting_s=3)
+        assert (await wait_message(monitor, "did not finish its greeting")).healthy is False
 
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:

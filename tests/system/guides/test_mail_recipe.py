@@ -10,27 +10,26 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.sources.prober.checks import exec as exec_check
-from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.one_off_check import OneOffChecker
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader
 from tests.doubles.pki import Authority
-from tests.programs import needs_program
 from tests.system.guides.code_blocks import code_blocks
 from tests.system.servers.mail_server import running_mail_server
 
-pytestmark = [pytest.mark.slow, needs_program("check_smtp")]
+pytestmark = pytest.mark.slow
 
 
 def run_recipe_check(directory: Path, port: int) -> CheckResult:
-    [recipe] = [t for t in code_blocks("docs/guides/recipes.md", "toml") if "check_smtp" in t]
-    recipe = recipe.replace("192.0.2.", "127.0.0.").replace(":587/", f":{port}/")
+    [recipe] = [t for t in code_blocks("docs/guides/recipes.md", "toml") if "submission" in t]
     [lb] = ConfigLoader(directory).load(recipe).loadbalancers
-    return trio.run(exec_check.check, replace(lb.endpoints[0].monitor, timeout_s=60))
+    monitor = replace(lb.endpoints[0].monitor, host="127.0.0.1", port=port, timeout_s=60)
+    return trio.run(OneOffChecker().run, monitor, [lb.name])
 
 
 def test_check_passes_without_a_login_until_postfix_stops(tmp_path: Path) -> None:
     with running_mail_server(Authority(tmp_path / "ca")) as server:
-        assert run_recipe_check(tmp_path, server.port).healthy is True
+        assert run_recipe_check(tmp_path, server.port) == PASS_RESULT
     assert run_recipe_check(tmp_path, server.port).healthy is False
 
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import pytest
+import trustme
 
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
@@ -27,6 +28,13 @@ def _write_file(path: Path, *lines: str) -> str:
 
 def _run_command(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True, timeout=120)
+
+
+def _write_certificate(home: Path) -> str:
+    """Write a key with its untrusted certificate, and return the file's path."""
+    path = str(home / "server.pem")
+    trustme.CA().issue_cert("mail.example.org").private_key_and_cert_chain_pem.write_to_path(path)
+    return path
 
 
 def _prepare_redis(home: Path, port: int) -> Command:
@@ -108,19 +116,25 @@ def _prepare_postfix(
         f"127.0.0.1:{port} inet n - n - {listener_spec}",
         "smtpd pass - - n - - smtpd",
         "proxymap unix - - n - - proxymap",
+        "rewrite unix - - n - - trivial-rewrite",
+        "tlsmgr unix - - n - 1 tlsmgr",
+        "anvil unix - - n - 1 anvil",
         "postlog unix-dgram n - n - 1 postlogd",
     )
     _run_command(postfix, "-c", str(home), "check")
     return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
 
 
-def _prepare_dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
+def _prepare_dovecot(home: Path, port: int, haproxy: str = "no", ssl: str = "no") -> Command:
+    certificate = _write_certificate(home)
     config = _write_file(
         home / "dovecot.conf",
         f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
-        "protocols = imap\nlisten = 127.0.0.1\nssl = no\nhaproxy_trusted_networks = 127.0.0.1",
+        "protocols = imap\nlisten = 127.0.0.1\nhaproxy_trusted_networks = 127.0.0.1",
+        f"ssl = {ssl}\nssl_cert = <{certificate}\nssl_key = <{certificate}",
         "passdb {\ndriver = static\nargs = password=unused\n}",
-        f"service imap-login {{\ninet_listener imap {{\nport = {port}\nhaproxy = {haproxy}\n}}\n}}",
+        "service imap-login {\ninet_listener imaps {\nport = 0\n}",
+        f"inet_listener imap {{\nport = {port}\nhaproxy = {haproxy}\nssl = {ssl}\n}}\n}}",
     )
     return [require_program("dovecot"), "-F", "-c", config]
 
@@ -180,8 +194,23 @@ COMMAND_BUILDERS: Mapping[str, Callable[[Path, int], Command]] = {
         "postscreen_greet_action = enforce",
         listener_spec="1 postscreen",
     ),
+    "postscreen-with-broken-smtpd": lambda home, port: _prepare_postfix(
+        home,
+        port,
+        "mynetworks = 192.0.2.1",
+        "postscreen_greet_wait = 1s",
+        "smtpd_recipient_limit = 1,000",
+        listener_spec="1 postscreen",
+    ),
     "pgbouncer": _prepare_pgbouncer,
     "imap": _prepare_dovecot,
+    "imaps": lambda home, port: _prepare_dovecot(home, port, ssl="yes"),
+    "smtps": lambda home, port: _prepare_postfix(
+        home,
+        port,
+        "smtpd_tls_wrappermode = yes",
+        f"smtpd_tls_chain_files = {_write_certificate(home)}",
+    ),
     "ssh": _prepare_sshd,
     "ldap": _prepare_slapd,
     "mqtt": _prepare_mosquitto,

@@ -65,7 +65,7 @@ class ServiceCheck:
         app_check = self.app_check or ApplicationCheck()
         settings = {
             "interval": self.slow_reason and SLOW_CHECK_INTERVAL_S,
-            # Without a timeout, an SMTP check waits for a greeting that is delayed on purpose.
+            # An SMTP check waits even longer for the greeting by itself.
             "timeout": self.slow_reason and self.scheme != "smtp" and SLOW_CHECK_TIMEOUT_S,
             "send": self.send,
             "expect-text": self.expect_text,

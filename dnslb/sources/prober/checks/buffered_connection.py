@@ -91,11 +91,14 @@ class Connection:
         deadline = min(until, mono_s() + CLOSE_TIMEOUT_S)
         # The result of the check is already known, and a failure to say goodbye does not change it.
         with contextlib.suppress(CheckFailed, OSError), trio.CancelScope(deadline=deadline):
-            await self.send(goodbye)
+            await self._say_goodbye(goodbye)
             self.sock.shutdown(socket.SHUT_WR)
             while True:
                 await self.receive_more()
         tcp.close_gracefully(self.sock)
+
+    async def _say_goodbye(self, goodbye: bytes) -> None:
+        await self.send(goodbye)
 
 
 def unexpected(protocol: str) -> CheckFailed:

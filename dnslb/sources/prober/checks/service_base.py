@@ -20,18 +20,26 @@ import trio
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.service_protocols import TLS_SERVICES
 from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
-from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.spoken_protocols import (
     ReplyHistory,
     SeenProtocolStore,
     ServerKey,
     server_key,
 )
+from dnslb.sources.prober.checks.unverified_tls import TlsRefused, UpgradableConnection
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed, inconclusive
+from dnslb.sources.prober.result import (
+    PASS_RESULT,
+    CheckFailed,
+    CheckResult,
+    Progress,
+    failed,
+    inconclusive,
+)
 
 SOFT_TIMEOUT_FRACTION = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
@@ -49,17 +57,31 @@ class Reply(NamedTuple):
     """The message that ends the session."""
 
 
-class Session(Connection):
+class Session(UpgradableConnection):
     """The connection of a service check."""
 
-    def __init__(self, sock: socket.socket, monitor: Monitor) -> None:
+    def __init__(self, sock: socket.socket, monitor: Monitor, context: ServiceContext) -> None:
         super().__init__(sock)
         self.monitor = monitor
+        self.context = context
         self.soft_deadline_mono = math.inf
         """The check's `soft_deadline`."""
         self.cancel_scope = trio.CancelScope()
         """The scope in which `run_exchange` runs the exchange."""
         self.fallback_outcome: Reply | None = None
+
+    @property
+    def server_name(self) -> str | None:
+        """The name to send for SNI: one under which clients reach this server."""
+        names = (name.partition(":")[0] for name in self.context.names)
+        return next((name for name in names if "*" not in name), None)
+
+    def require_more(self, timeout_result: CheckResult) -> None:
+        """Note that the server speaks the protocol, and fail if it does not finish in time."""
+        self.context.history_of(self.monitor).record_reply()
+        self.cancel_scope.deadline = math.inf
+        if self.context.progress is not None:
+            self.context.progress.failure = timeout_result
 
     def set_fallback(self, reply: Reply) -> None:
         """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
@@ -140,6 +162,7 @@ class ServiceContext(NamedTuple):
     states: ServerStates
     names: Collection[str]
     services: CheckServices | None
+    progress: Progress | None
 
     def history_of(self, monitor: Monitor) -> ReplyHistory:
         return ReplyHistory(self.states.seen_protocols, monitor, self.names)
@@ -178,7 +201,34 @@ async def run_exchange(
     msg = failure.message
     if session.monitor.role is not None:
         return Reply(inconclusive(f"the role is unknown: the server has never spoken Redis: {msg}"))
+    if session.is_encrypted:
+        return Reply(tolerated_error(f'"{msg}" after the TLS handshake'))
     return Reply(CheckResult(True, Reason("connect-only", msg)))
+
+
+async def _start_tls(session: Session, deadline: float) -> CheckResult | None:
+    """Complete the handshake and return None, or else return the result of the check.
+
+    A server that refuses it is not hung, and may serve clients that have a certificate.
+    """
+    if session.context.services is not None:
+        await session.context.services.wait_turn()
+    try:
+        await session.start_tls(session.server_name)
+    except TlsRefused as refusal:
+        history = session.context.history_of(session.monitor)
+        await history.wait_for_peers(deadline)
+        if history.has_reply:
+            return refusal.result
+        return tolerated_error(f'"{refusal.result.message}"')
+    except CheckFailed as failure:
+        return failure.result
+    return None
+
+
+async def handshake_only(_session: Session) -> Reply:
+    """The `Exchange` of a TLS service whose own protocol dnslb does not speak."""
+    return Reply()
 
 
 async def check(
@@ -197,13 +247,15 @@ async def check(
     wants_idle = may_idle and bool(monitor.hold)
     keep_open = wants_idle and services is not None and services.begin(monitor.port)
     try:
-        session = Session(await proxy_header.connect(monitor), monitor)
+        session = Session(await proxy_header.connect(monitor), monitor, context)
     except CheckFailed as failure:
         return failure.result
     is_socket_kept = False
     try:
         if services is not None:
             services.connected()
+        if monitor.service in TLS_SERVICES and (tls_result := await _start_tls(session, deadline)):
+            return tls_result
         result, quit_message = await run_exchange(exchange, session, context, deadline)
         if services is not None and keep_open and result.healthy:
             services.keep(session.sock)

@@ -91,7 +91,7 @@ async def check(monitor: Monitor, context: ServiceContext) -> CheckResult:
                 return state.refusal_result
             _enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
-            session = state.unfinished_session = Session(sock, monitor)
+            session = state.unfinished_session = Session(sock, monitor, context)
         if context.services is not None:
             context.services.connected()
         exchange = partial(_log_in_and_close, state)

@@ -1,4 +1,9 @@
-"""The ``smtp`` check, which waits for the greeting (RFC 5321, 4.2) and quits."""
+"""The ``smtp`` check, which waits for the greeting (RFC 5321, 4.2) and starts a transaction.
+
+A server with a full disk still greets, and refuses only ``MAIL FROM``. The check names no
+recipient, and so sends no mail. After the greeting, only 421 and 452 fail it, because a server may
+delay or reject an unknown client on purpose.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +11,15 @@ import re
 
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
-from dnslb.sources.prober.result import failed
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
 _REPLY_CODE_RE = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
 _UNAVAILABLE_CODES = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
+_NO_MAIL_CODES = (b"421", b"452")
 _POLICY_REJECTION_RE = re.compile(rb"....[45]\.7\.")
 """An enhanced status code (RFC 3463, 3.8) that rejects this client, and maybe no other."""
+_QUIT = b"QUIT\r\n"
+UNFINISHED_GREETING_RESULT = failed("the SMTP server did not finish its greeting")
 
 
 async def exchange(session: Session) -> Reply:
@@ -22,8 +30,48 @@ async def exchange(session: Session) -> Reply:
         if code_match[1] != b"220":
             return Reply(tolerated_error(quote_error(line)))
         if code_match[2] != b"-":
-            return Reply(quit_message=b"QUIT\r\n")
-        # Postfix's postscreen delays the last line on purpose, and takes a client that sends before
-        # it for a spam bot. So wait as long as possible, and then leave without QUIT.
-        session.set_fallback(Reply())
+            return await _try_sender(session)
+        # Postfix's postscreen sends the first line, and takes a client that does not wait for the
+        # last for a spam bot. That line comes from the real server, which may be broken.
+        session.require_more(UNFINISHED_GREETING_RESULT)
     raise unexpected("SMTP")
+
+
+async def _try_sender(session: Session) -> Reply:
+    session.set_fallback(Reply(tolerated_error('"no response in time" after the greeting'), _QUIT))
+    try:
+        line = await _start_transaction(session)
+        # A submission port usually demands TLS before it looks at its disk (RFC 3207, 4).
+        if line.startswith(b"530") and not session.is_encrypted:
+            line = await _command(session, b"STARTTLS")
+            if line.startswith(b"220"):
+                await session.start_tls(session.server_name)
+                line = await _start_transaction(session)
+    except CheckFailed as failure:
+        return Reply(tolerated_error(f'"{failure.result.message}" after the greeting'))
+    return Reply(_result_of_reply(line), _QUIT)
+
+
+async def _start_transaction(session: Session) -> bytes:
+    """Send EHLO and MAIL FROM; return the last line of the first error, or of the last reply."""
+    # An address literal (RFC 5321, 4.1.3) passes the servers' tests of the client's name.
+    address = session.sock.getsockname()[0].partition("%")[0]
+    literal = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
+    line = await _command(session, f"EHLO {literal}".encode())
+    return await _command(session, b"MAIL FROM:<>") if line.startswith(b"250") else line
+
+
+async def _command(session: Session, command: bytes) -> bytes:
+    """Send a command, and return the last line of the reply."""
+    await session.send(command + b"\r\n")
+    while (line := await session.read_line())[3:4] == b"-":
+        pass
+    return line
+
+
+def _result_of_reply(line: bytes) -> CheckResult:
+    if not line.startswith(b"4") or _POLICY_REJECTION_RE.match(line):
+        return PASS_RESULT
+    if line.startswith(_NO_MAIL_CODES):
+        return failed(f"the SMTP server accepts no mail: {quote_error(line)}")
+    return tolerated_error(quote_error(line))

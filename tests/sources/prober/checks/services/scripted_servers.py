@@ -21,6 +21,7 @@ MYSQL_ACCESS_DENIED_PACKET = (
     b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
 )
 RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
+    "ftp": (b"", b"220-Welcome\r\n to the archive\r\n220 ready\r\n", b"QUIT\r\n"),
     "imap": (b"", b"* OK [CAPABILITY IMAP4rev1] Dovecot (Debian) ready.\r\n", b"a LOGOUT\r\n"),
     "ldap": (
         b"0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\0\x80\0",
@@ -29,13 +30,19 @@ RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
     ),
     "mqtt": (b"\x10\x0c\0\x04MQTT\x04\x02\0<\0\0", b" \x02\0\0", b"\xe0\0"),
     "mysql": (b"", MYSQL_GREETING, MYSQL_LOGIN, b"\x07\0\0\x02\0\0\0\x02\0\0\0", b"\x01\0\0\0\x01"),
+    "pop3": (b"", b"+OK Dovecot (Debian) ready.\r\n", b"QUIT\r\n"),
     "postgres": (
         b"\0\0\0&\0\x03\0\0user\0dnslb\0database\0postgres\0\0",
         b"R\0\0\0\x17\0\0\0\nSCRAM-SHA-256\0\0",
         b"",
     ),
     "redis": (b"*1\r\n$4\r\nPING\r\n", b"+PONG\r\n", b""),
-    "smtp": (b"", b"220 mail.example.org ESMTP Postfix\r\n", b"QUIT\r\n"),
+    "smtp": (
+        *(b"", b"220 mail.example.org ESMTP Postfix\r\n"),
+        *(b"EHLO [127.0.0.1]\r\n", b"250-mail.example.org\r\n250 CHUNKING\r\n"),
+        *(b"MAIL FROM:<>\r\n", b"250 2.1.0 Ok\r\n"),
+        b"QUIT\r\n",
+    ),
     "ssh": (b"", b"SSH-2.0-OpenSSH_9.2p1 Debian-2+deb12u10\r\n", b"SSH-2.0-dnslb\r\n"),
 }
 """The messages of each exchange, alternating between the check and the server."""

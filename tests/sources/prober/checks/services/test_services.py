@@ -19,7 +19,7 @@ import trustme
 
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
-from dnslb.model.checks.service_protocols import SERVICES, Role, Service
+from dnslb.model.checks.service_protocols import SERVICES, TLS_SERVICES, Role, Service
 from dnslb.sources.prober.checks.dns import SERVFAIL_RESULT
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
@@ -59,7 +59,7 @@ def mark_protocol_seen(server_states: ServerStates, service: Service, port: int)
     server_states.seen_protocols.add(server_key(Monitor("tcp", HOST, port, service=service)))
 
 
-@pytest.mark.parametrize("service", SERVICES)
+@pytest.mark.parametrize("service", sorted({*SERVICES} - TLS_SERVICES))
 async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
     server = ScriptedServer(*RECORDED_EXCHANGES[service])
     async with endpoints.run_endpoint(server) as port:
@@ -125,7 +125,9 @@ def mysql_error_packet(code: int, message: str, sequence_id: int = 0) -> bytes:
         ("mysql", mysql_error_packet(1130, "Host is not allowed"), "success"),
         ("mysql", mysql_error_packet(1040, "Too many"), "1040, too many connections"),
         ("mysql", mysql_error_packet(1234, "odd"), 'despite the error 1234 "odd"'),
-        ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
+        ("ftp", b"421 too many users\r\n", "code 421"),
+        ("ftp", b"530 not you\r\n", 'despite the error "530 not you"'),
+        ("pop3", b"-ERR overloaded\r\n", "rejects connections"),
         ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
         ("smtp", b"220-mail.example.org\r\n421 4.3.2 busy\r\n", "code 421"),
         ("smtp", b"554 5.7.1 client blocked\r\n", 'despite the error "554 5.7.1 client blocked"'),
@@ -176,30 +178,6 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
         assert await check_service("mysql", port, server_states) == result
     assert (result.healthy, result.reason.kind) == (is_healthy, reason_kind)
     assert (f'"{message}"' if is_healthy else "offline mode") in result.message
-
-
-async def test_unfinished_smtp_greeting_passes_without_a_command(
-    server_states: ServerStates,
-) -> None:
-    server = ScriptedServer(b"", b"220-mx.example.org\r\n")
-    async with endpoints.run_endpoint(server) as port:
-        mark_protocol_seen(server_states, "smtp", port)
-        with trio.fail_after(WAIT_TIMEOUT_S):
-            # A loaded machine may miss the short timeout.
-            while await check_service("smtp", port, server_states, 0.3) != PASS_RESULT:
-                pass
-            await server.fin_received.wait()
-    assert server.received_bytes == b""
-
-
-async def test_late_greeting_passes_within_the_greeting_time(server_states: ServerStates) -> None:
-    async def serve(stream: trio.abc.Stream) -> None:
-        await trio.sleep(0.1)
-        await stream.send_all(RECORDED_EXCHANGES["smtp"][1])
-
-    async with endpoints.run_endpoint(serve) as port:
-        monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
-        assert await check_once(monitor, CheckContext(TrustStore())) == PASS_RESULT
 
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
@@ -415,7 +393,7 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
 @pytest.mark.parametrize(
     ("messages", "expect_text"),
     [
-        pytest.param(RECORDED_EXCHANGES["smtp"], "220", id="smtp"),
+        pytest.param((*RECORDED_EXCHANGES["smtp"][:2], b"QUIT\r\n"), "220", id="smtp"),
         pytest.param(RECORDED_EXCHANGES["imap"], "* OK", id="imap"),
         pytest.param(RECORDED_EXCHANGES["mqtt"], " \x02", id="mqtt"),
     ],
