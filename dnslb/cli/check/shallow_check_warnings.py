@@ -15,7 +15,6 @@ from dnslb.sources.prober.result import CheckResult
 GREETING_TIMEOUT_S = 0.25
 PROBE_TIMEOUT_S = 3.0
 CONCURRENCY_MAX = 100
-MYSQL_PORT = 3306
 
 
 async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tuple[Monitor, str]]:
@@ -26,11 +25,13 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
     async def warn_if_mysql(monitor: Monitor) -> None:
+        if monitor.port == mysql.PORT and not monitor.has_script:
+            return  # The server never sees that check's connections.
         async with limiter:
             sample = await sample_response(monitor, b"", GREETING_TIMEOUT_S)
         greeting = sample and sample.data
         # MySQL greets late if its reverse lookup of the client's address is slow.
-        if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
+        if mysql.is_greeting(greeting) if greeting else monitor.port == mysql.PORT:
             warnings[monitor] = (
                 "this looks like MySQL or MariaDB, which blocks a client host after 100 "
                 "connections without a login (max_connect_errors). A tcp check never logs in, "

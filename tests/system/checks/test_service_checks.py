@@ -205,6 +205,16 @@ async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> Non
         assert await wait_for_stable_log(server) == log_before
 
 
+async def test_mariadb_sees_no_tcp_check_of_its_usual_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    with running_server("mysql") as server, closing(ServiceChecker("mysql", server)) as checker:
+        await checker.wait_for(PASS_RESULT)
+        log_before = await wait_for_stable_log(server)
+        monkeypatch.setattr(mysql, "PORT", server.port)
+        tcp_checker = ServiceChecker("tcp", server)
+        assert {await tcp_checker.check() for _ in range(CHECK_COUNT)} == {PASS_RESULT}
+        assert await wait_for_stable_log(server) == log_before
+
+
 async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.MonkeyPatch) -> None:
     with (
         running_server("mysql-without-account") as server,

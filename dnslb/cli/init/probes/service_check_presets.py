@@ -163,7 +163,12 @@ _TUNNELED_MYSQL_CHECK = replace(
     is_usable=False,
 )
 _IMAP_CHECK = ServiceCheck("imap", "by its IMAP greeting", LOGGED_NOTE)
-_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED_NOTE)
+_SMTP = ServiceCheck(
+    "smtp",
+    "by its SMTP greeting",
+    LOGGED_NOTE,
+    limitation="The check does not detect login or delivery failures",
+)
 _SSH_CHECK = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
 BANNER_PORTS: Mapping[int, ServiceCheck] = {
     22: _SSH_CHECK,

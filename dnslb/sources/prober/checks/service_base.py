@@ -120,6 +120,8 @@ class ServerState:
     """
     has_sent_login: bool = False
     """Whether the login request has already been sent on ``unfinished_session``."""
+    has_sent_query: bool = False
+    """Whether that login has succeeded, and the statement has been sent too."""
     lock: trio.Lock = field(default_factory=trio.Lock)
     """The lock that a check holds while it uses ``unfinished_session``."""
 
@@ -132,6 +134,7 @@ class ServerState:
             self.unfinished_session.sock.close()
         self.unfinished_session = None
         self.has_sent_login = False
+        self.has_sent_query = False
 
 
 class ServerStates:

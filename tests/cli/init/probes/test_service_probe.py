@@ -219,7 +219,9 @@ async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: boo
     ],
 )
 async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes, note: str) -> None:
-    scripted_server = ScriptedServer(b"", b"", MYSQL_LOGIN, response)
+    scripted_server = ScriptedServer(
+        b"", b"", MYSQL_LOGIN, response, *RECORDED_EXCHANGES["mysql"][4:]
+    )
 
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.send_all(RECORDED_EXCHANGES["mysql"][1])

@@ -1,5 +1,7 @@
 """The ``mysql`` check, which logs in to MySQL or MariaDB as ``dnslb``, without a password.
 
+It then runs a statement, because a Galera node without quorum accepts logins.
+
 The server blocks a host after ``max_connect_errors`` (100) connections that end during the
 handshake, and only a successful login resets that count. So this check never abandons a handshake:
 
@@ -12,11 +14,14 @@ handshake, and only a successful login resets that count. So this check never ab
 
 from __future__ import annotations
 
+import contextlib
 import math
 import select
 import socket
 import struct
 from functools import partial
+
+import trio
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -33,6 +38,7 @@ from dnslb.sources.prober.checks.service_base import (
 )
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
+PORT = 3306
 REFUSED_RETRY_S = 300.0
 """How long to wait before logging in again after the server refused a login.
 
@@ -44,6 +50,8 @@ LOGIN_REFUSED_RESULT = CheckResult(True, Reason("login-refused"))
 # CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
 _CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
 _LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_native_password\0"
+_QUERY_COMMAND = b"\x03DO 1"
+"""A statement that needs no privilege. A Galera node without quorum still allows ``SELECT 1``."""
 _QUIT_COMMAND = b"\x01"
 _GREETING_PACKET_TYPE = b"\x0a"
 _OK_PACKET_TYPE = b"\x00"
@@ -98,6 +106,24 @@ async def check(monitor: Monitor, context: ServiceContext) -> CheckResult:
         return (await service_base.run_exchange(exchange, session, context, deadline)).result
 
 
+async def check_port(monitor: Monitor) -> CheckResult:
+    """Run a ``tcp`` check of `PORT` with a half-open connection, which the server never sees."""
+    deadline = service_base.soft_deadline(monitor)
+    try:
+        sock = await tcp.connect(monitor.host, monitor.port, is_half_open=True)
+    except CheckFailed as failure:
+        return failure.result
+    with sock:
+        # As in `check`, the server has seen the connection if this process was slow. Whatever it
+        # then replies, the port is open.
+        if _has_data(sock):
+            connection = Connection(sock)
+            with contextlib.suppress(CheckFailed), trio.move_on_at(deadline):
+                await log_in_once(connection)
+            await connection.close_gracefully(b"", deadline)
+    return PASS_RESULT
+
+
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
     """Finish a MySQL handshake, so that the server does not count it as an error of this host.
 
@@ -143,6 +169,9 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
     while True:
         sequence_id, payload = await _read_packet(connection)
         packet_type = payload[:1]
+        if state.has_sent_query:
+            await connection.send(_encode_packet(0, _QUIT_COMMAND))
+            return _handle_error_packet(payload, state) if packet_type == _ERROR else PASS_RESULT
         if packet_type == _ERROR:
             state.last_error_packet = payload
             return _handle_error_packet(payload, state)
@@ -152,8 +181,8 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
         elif packet_type == _AUTH_SWITCH and state.has_sent_login:
             await connection.send(_encode_packet(sequence_id + 1, b""))  # send an empty password
         elif packet_type == _OK_PACKET_TYPE and state.has_sent_login:
-            await connection.send(_encode_packet(0, _QUIT_COMMAND))
-            return PASS_RESULT
+            state.has_sent_query = True
+            await connection.send(_encode_packet(0, _QUERY_COMMAND))
         else:
             raise unexpected("MySQL")
 
@@ -166,7 +195,7 @@ def _handle_error_packet(packet: bytes, state: ServerState) -> CheckResult:
     if code in _UNAVAILABLE_CODES:
         return failed(f"MySQL responded with error {code}, {_UNAVAILABLE_CODES[code]}")
     error = f"{code} {quote_error(message)}"
-    if not state.has_sent_login:
+    if not state.has_sent_login or state.has_sent_query:
         return PASS_RESULT if code in _HOST_REJECTED_CODES else tolerated_error(error)
     state.login_refused_mono = mono_s()
     fallback_result = tolerated_error(f"{error}; next login in 5 minutes")

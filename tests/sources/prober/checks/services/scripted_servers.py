@@ -29,7 +29,12 @@ RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
         b"0\x05\x02\x01\x02B\0",
     ),
     "mqtt": (b"\x10\x0c\0\x04MQTT\x04\x02\0<\0\0", b" \x02\0\0", b"\xe0\0"),
-    "mysql": (b"", MYSQL_GREETING, MYSQL_LOGIN, b"\x07\0\0\x02\0\0\0\x02\0\0\0", b"\x01\0\0\0\x01"),
+    "mysql": (
+        *(b"", MYSQL_GREETING),
+        *(MYSQL_LOGIN, b"\x07\0\0\x02\0\0\0\x02\0\0\0"),
+        *(b"\x05\0\0\0\x03DO 1", b"\x07\0\0\x01\0\0\0\x02\0\0\0"),
+        b"\x01\0\0\0\x01",
+    ),
     "pop3": (b"", b"+OK Dovecot (Debian) ready.\r\n", b"QUIT\r\n"),
     "postgres": (
         b"\0\0\0&\0\x03\0\0user\0dnslb\0database\0postgres\0\0",

@@ -7,6 +7,7 @@ runs the servers themselves. The error responses follow each protocol's specific
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -20,6 +21,7 @@ import trustme
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, TLS_SERVICES, Role, Service
+from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.dns import SERVFAIL_RESULT
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
@@ -178,6 +180,61 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
         assert await check_service("mysql", port, server_states) == result
     assert (result.healthy, result.reason.kind) == (is_healthy, reason_kind)
     assert (f'"{message}"' if is_healthy else "offline mode") in result.message
+
+
+@pytest.mark.parametrize(
+    ("code", "is_healthy", "text"),
+    [(1047, False, "not ready for queries"), (1820, True, 'despite the error 1820 "no"')],
+)
+async def test_mysql_error_after_the_statement_does_not_delay_the_next_login(
+    server_states: ServerStates, code: int, is_healthy: bool, text: str
+) -> None:
+    exchange = RECORDED_EXCHANGES["mysql"]
+    server = ScriptedServer(*exchange[:5], mysql_error_packet(code, "#08S01no", 1))
+    async with endpoints.run_endpoint(server) as port:
+        result = await check_service("mysql", port, server_states)
+        server.messages = exchange
+        assert await check_service("mysql", port, server_states) == PASS_RESULT
+    assert result.healthy is is_healthy
+    assert text in result.message
+
+
+async def test_tcp_check_of_the_mysql_port_is_invisible_to_the_server(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with socket.create_server((HOST, 0)) as listener:
+        monitor = Monitor("tcp", HOST, listener.getsockname()[1], timeout_s=TIMEOUT_S, hold=True)
+        monkeypatch.setattr(mysql, "PORT", monitor.port)
+        listener.setblocking(False)
+        # On a loaded machine, the kernel may complete a handshake before the check has closed.
+        for _ in range(20):
+            assert await http_check_paths.check_without_task(monitor) == PASS_RESULT
+            try:
+                listener.accept()[0].close()
+            except BlockingIOError:
+                break
+        else:
+            pytest.fail("the server saw every connection")
+    assert await http_check_paths.check_without_task(monitor) == CheckResult(False, REFUSED)
+
+
+async def test_tcp_check_of_the_mysql_port_finishes_a_login_that_the_server_has_begun(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    connect = tcp.connect
+
+    async def connect_and_stall(host: str, port: int, *, is_half_open: bool) -> socket.socket:
+        sock = await connect(host, port, is_half_open=is_half_open)
+        await trio.lowlevel.wait_readable(sock)
+        return sock
+
+    server = ScriptedServer(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_ACCESS_DENIED_PACKET)
+    monkeypatch.setattr(tcp, "connect", connect_and_stall)
+    async with endpoints.run_endpoint(server) as port:
+        assert (
+            await mysql.check_port(Monitor("tcp", HOST, port, timeout_s=TIMEOUT_S)) == PASS_RESULT
+        )
+    assert server.received_bytes == MYSQL_LOGIN
 
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
