@@ -13,9 +13,10 @@ RefusalKind = Literal[
     "invalid",
     # One of its addresses is not used. Any others are.
     "unusable-address",
-    # The name is in ``[lb]``, or belongs to another namespace.
+    # The name is in ``[lb]``, or belongs to another namespace or to a targets file.
     "configured",
     "taken",
+    "taken-by-file",
     # Another namespace declared it until a moment ago.
     "recently-taken",
     # A limit that the table sets, or a built-in one.

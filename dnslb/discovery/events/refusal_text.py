@@ -20,6 +20,8 @@ _ADVICE: Mapping[RefusalKind, str] = {
     "configured": _OTHER_HOST,
     "taken": "Use another host: the ingress controller may send the owner's requests to this "
     "object. To move the name here, remove it from the other namespace in every cluster.",
+    "taken-by-file": "Use another host, or ask the DNS operator to give that file's targets the "
+    "label of your namespace.",
     "recently-taken": "The name does not fail over to this object meanwhile. Wait, or ask the DNS "
     "operator to run dnslbctl release for it, which ends the reservation now.",
     "table-limit": "Remove hosts that you no longer need, or ask the DNS operator to raise it.",

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from dnslb.api.codec import to_time
 from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.names.object_index import ObjectIndex, Readings
-from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence, choose_owner
+from dnslb.discovery.names.ownership import NO_EVIDENCE, Owner, OwnershipEvidence, choose_owner
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import Declaration, Declarations, NameTable, source_id
@@ -61,8 +61,10 @@ class _Claims:
     """The oldest first."""
     are_all_sources_read: bool
     """Whether every source that could declare the name for its namespace has been read."""
-    owner: str = field(default="", init=False)
-    """The namespace that `owner_claims` has chosen."""
+    standby_sources: Container[str] = ()
+    """See `choose_owner`."""
+    owner: Owner = field(default=Owner(""), init=False)
+    """What `owner_claims` has chosen."""
     is_contested: bool = field(default=False, init=False)
 
     def owner_claims(self) -> Declarations:
@@ -70,12 +72,16 @@ class _Claims:
         claims = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
         namespaces = [claim.namespace for claim in claims if claim.namespace]
         owner = _namespace(self.stored)
-        self.owner, is_contested = choose_owner(self.name, owner, claims, self.evidence)
-        self.is_contested |= is_contested
+        self.owner = choose_owner(
+            self.name, self.stored, claims, self.evidence, self.standby_sources
+        )
+        self.is_contested |= self.owner.is_contested
+        if self.owner.is_undecided and not self.stored:
+            return ()  # A file that was admitted meanwhile would keep the name.
         if not self.are_all_sources_read and (owner not in namespaces if owner else not claims):
             # It may have moved to a source that cannot be read.
             claims = (*(claim for claim in self.stored if claim.namespace == owner), *claims)
-        own_claims = {claim for claim in claims if _belongs_to(claim, self.owner)}
+        own_claims = {claim for claim in claims if _belongs_to(claim, self.owner.namespace)}
         return tuple(sorted(own_claims, key=lambda claim: claim[:4]))
 
     def refuse(self, proposed_claims: Declarations) -> tuple[list[_Offer], Declarations]:
@@ -108,6 +114,12 @@ class TableAdmission:
         # The stored names of each object, by its source's id and its identity.
         self._stored_by_object: dict[tuple[str, str], set[str]] = {}
         self._source_ids = {place: source_id(place) for place in table.sources}
+        self._standby_sources = {
+            source_id(source.place)
+            for lb in table.templates
+            for source in lb.sources
+            if source.patterns[0].priority
+        }
         # For each source that has been read, the ids under which its declarations are stored.
         self._stored_ids_by_place: dict[str, set[str]] | None = None
         self._changed_names: list[str] = []
@@ -234,7 +246,9 @@ class TableAdmission:
             reason = "that name is configured in [lb]"
             self._add_refusals(name, (_refusal(o, name, reason, "configured") for o in offers))
             return _Claims(name, self._evidence, stored, (), [], are_all_sources_read=True)
-        return _Claims(name, self._evidence, stored, unread, offers, is_complete)
+        return _Claims(
+            name, self._evidence, stored, unread, offers, is_complete, self._standby_sources
+        )
 
     def _offers(self, name: str) -> Iterator[_Offer]:
         """Yield the declarations of a name. Those of an invalid object are its previous ones."""
@@ -303,8 +317,13 @@ class TableAdmission:
     def _refuse_rivals(self, claims: _Claims, admitted: Declarations) -> None:
         """Record the refusals of the namespaces that do not own a name."""
         name = claims.name
-        owner = claims.owner
+        owner = claims.owner.namespace
         self.waiting_claims.pop(name, None)
+        if claims.owner.is_file:
+            reason = "that name belongs to a targets file"
+            offers = (offer for offer in claims.offers if offer.declaration.namespace)
+            self._add_refusals(name, (_refusal(o, name, reason, "taken-by-file") for o in offers))
+            return
         rivals = [o for o in claims.offers if owner and not _belongs_to(o.declaration, owner)]
         if not rivals:
             return

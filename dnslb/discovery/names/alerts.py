@@ -130,6 +130,11 @@ def _advice_for(refusal: Refusal) -> str:
             f"if the name is meant to move, wait, or run dnslbctl release {refusal.name} to end "
             f"the reservation now; otherwise remove the name from the {object_kind}"
         )
+    if refusal.kind == "taken-by-file":
+        return (
+            f"remove the name from the {object_kind}; to share it, put that namespace in the label "
+            "namespace of the targets file's groups"
+        )
     if refusal.kind == "taken":
         return (
             f"remove the name from the {object_kind}; if it is meant to move, remove it from the "

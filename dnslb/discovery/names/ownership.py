@@ -3,15 +3,18 @@
 If several namespaces claim a free name, dnslb first reads its records. The name goes to the
 claimant with the most addresses in DNS or, in a tie, to the oldest. A table without stored names
 first waits until each source responds or fails.
+
+A file without a ``namespace`` label is added to a name whoever owns it. If it has a target of
+priority 0, it also competes for a name that no namespace owns, or any team could take its clients.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
-from dnslb.model.balancers.discovered_names import Declaration
+from dnslb.model.balancers.discovered_names import Declaration, Declarations, declaring_namespace
 
 
 class OwnershipEvidence(NamedTuple):
@@ -35,25 +38,48 @@ class Owner(NamedTuple):
     """Empty if there is none, or none yet."""
     is_contested: bool = False
     """Whether the choice depends on `OwnershipEvidence.published`."""
+    is_file: bool = False
+    """Whether a file keeps every namespace out of the name."""
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether the name's records have yet to be read."""
+        return self.is_contested and not (self.namespace or self.is_file)
 
 
 def choose_owner(
-    name: str, stored_namespace: str, claims: Sequence[Declaration], evidence: OwnershipEvidence
+    name: str,
+    stored: Declarations,
+    claims: Sequence[Declaration],
+    evidence: OwnershipEvidence,
+    standby_sources: Container[str],
 ) -> Owner:
     """Return the owner of a name, given all ``claims`` to it, the oldest first.
 
     A name never passes directly to another namespace. It is undeclared first, which reserves it.
+    ``standby_sources`` has the ids of the sources to which the table gives a priority above 0.
     """
-    if namespace := stored_namespace or evidence.reserved.get(name):
+    if namespace := declaring_namespace(stored) or evidence.reserved.get(name):
         return Owner(namespace)
+    competitors = [claim for claim in claims if _competes(claim, standby_sources)]
+    if stored and not all(claim.namespace for claim in competitors):
+        return Owner("", is_file=True)
     values_by_namespace = defaultdict[str, set[str]](set)
-    for claim in (claim for claim in claims if claim.namespace):
+    for claim in competitors:
         for target in claim.targets:
             # A CNAME points to the host name, with a final dot.
             values_by_namespace[claim.namespace] |= {target.dns_value, f"{target.name}."}
     if len(values_by_namespace) < 2 or evidence.published is None:
-        return Owner(next(iter(values_by_namespace), ""))
+        first = next(iter(values_by_namespace), None)
+        return Owner(first or "", is_file=first == "")
     if (published := evidence.published.get(name)) is None:
         return Owner("", is_contested=True)
     match_counts = {ns: len(values & published) for ns, values in values_by_namespace.items()}
-    return Owner(max(match_counts, key=match_counts.__getitem__), is_contested=True)
+    winner = max(match_counts, key=match_counts.__getitem__)
+    return Owner(winner, is_contested=True, is_file=not winner)
+
+
+def _competes(claim: Declaration, standby_sources: Container[str]) -> bool:
+    if claim.namespace:
+        return True
+    return claim.source not in standby_sources and any(t.priority == 0 for t in claim.targets)

@@ -308,7 +308,8 @@ def test_namespace_at_its_limit_does_not_keep_a_removed_declaration_in_effect():
 def test_namespace_at_its_limit_does_not_freeze_the_addresses_of_a_file():
     leader, blog_objects = leader_with_full_namespace()
     for address in (IP_A, IP_B, IP_B):
-        file_object = make_ingress(WEB_NAME, addresses=address, namespace="", name="")
+        file_object = make_ingress(WEB_NAME, namespace="", name="")
+        file_object = file_object._replace(targets=(Target(address, priority=1),))
         assert leader.admit_and_get_addresses(blog_objects, file_objects=[file_object]) == {
             API: IP_C,
             WEB_NAME: address,
