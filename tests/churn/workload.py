@@ -69,7 +69,8 @@ class Churn:
         return (
             f'[lb."{CONFIGURED_NAME}"]\n'
             f"endpoints = {json.dumps(self._urls(self._configured_address))}\n{policy}"
-            f'[discover."{DOMAIN}"]\nfrom = "{self._targets_file}"\ndelete-after = "10s"\n{policy}'
+            f'[discover."{DOMAIN}"]\nfrom = "{self._targets_file}"\ndelete-after = "10s"\n'
+            f'networks = ["127.0.0.0/8"]\n{policy}'
         )
 
     def _urls(self, address: str) -> list[str]:

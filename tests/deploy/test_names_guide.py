@@ -47,6 +47,7 @@ RBAC_ROLE, RBAC_BINDING = yaml.safe_load_all(
 (NAMES_JSON,) = _code_blocks("json")
 SHOP_NAME = "shop.apps.example.org"
 FRA_IP, AMS_IP = "127.0.0.1", "127.0.0.2"
+ALLOW_LOOPBACK = 'networks = ["127.0.0.0/8"]\n'
 
 
 @pytest.fixture
@@ -74,7 +75,7 @@ def test_targets_file_declares_its_name(daemon_harness: DaemonHarness) -> None:
     daemon_harness.endpoints.append(endpoint := Endpoint())
     names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{endpoint.port}", NAMES_JSON)
     (daemon_harness.directory / "names.json").write_text(names_json)
-    _write_config(daemon_harness, FILE_SOURCE_TOML)
+    _write_config(daemon_harness, FILE_SOURCE_TOML + ALLOW_LOOPBACK)
     daemon_harness.start()
     daemon_harness.wait(lambda: daemon_harness.ctl("why", "wiki.vm.example.org").returncode == 0)
     assert re.search(
@@ -141,7 +142,7 @@ def test_name_from_two_clusters_fails_over(
     daemon_harness: DaemonHarness, clusters: list[KubeNamespace]
 ) -> None:
     harness = daemon_harness
-    table_toml = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
+    table_toml = f"{TWO_CLUSTERS_TOML}{ALLOW_LOOPBACK}up-after = 0\n"
     for kube, address in zip(clusters, (FRA_IP, AMS_IP), strict=True):
         set_addresses(kube, "ingresses", "web", address)
         harness.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
@@ -215,7 +216,7 @@ def test_life_of_a_name_behind_traefik_has_true_events_and_no_page(
     command = harness.directory / "notify"
     command.write_text(f"#!/bin/sh\ncat >>{sent}\n")
     command.chmod(0o700)
-    table_toml = TWO_CLUSTERS_TOML.replace(":443", f":{port}")
+    table_toml = TWO_CLUSTERS_TOML.replace(":443", f":{port}") + ALLOW_LOOPBACK
     _write_config(harness, f'{table_toml}ca = "{tls.ca}"\n[notify]\ncommand = "{command}"\n')
 
     def expect(kind: str, pattern: str, address: str) -> None:

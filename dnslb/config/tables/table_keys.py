@@ -551,7 +551,8 @@ class DiscoverKeys:
         "networks",
         list_of(NETWORK),
         (),
-        "if set, declarations may check and publish only addresses in these networks",
+        "if set, declarations may check and publish only addresses in these networks; loopback "
+        "addresses need their own entry",
     )
 
 

@@ -12,7 +12,10 @@ _BROADCAST = IPv4Address("255.255.255.255")
 
 
 def target_problem(target: Target, networks: tuple[str, ...]) -> str:
-    """Return why a resolved target is refused, as a clause, or "". No ``networks`` allow all."""
+    """Return why a resolved target is refused, as a clause, or "".
+
+    No ``networks`` allow all but loopback addresses, which need a network such as 127.0.0.0/8.
+    """
     return _address_problem(target.host, networks) or _address_problem(target.dns_value, networks)
 
 
@@ -30,7 +33,10 @@ def _address_problem(text: str, networks: tuple[str, ...]) -> str:
         return f"{text} is a link-local address"
     if address.is_unspecified:
         return f"{text} is the unspecified address"
-    if networks and not any(address in network for network in map(_parse_network, networks)):
+    own_networks = [network for network in map(_parse_network, networks) if address in network]
+    if address.is_loopback and not any(network.is_loopback for network in own_networks):
+        return f"{text} is a loopback address that the table's networks do not list"
+    if networks and not own_networks:
         return f"{text} is outside the table's networks"
     return ""
 

@@ -42,7 +42,7 @@ class NameTable:
     delete_after_s: float | None = None
     """How long after a name was undeclared its records are deleted; None to keep them."""
     networks: tuple[str, ...] = ()
-    """The networks of the addresses that declarations may check or publish; () for all."""
+    """The networks in which declarations may check or publish addresses; see `target_problem`."""
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""

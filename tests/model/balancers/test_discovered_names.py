@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import (
     discovered_loadbalancers,
     table_of,
 )
 from dnslb.model.balancers.loadbalancer import Policy
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.state.stored_state import State
 from tests.doubles.name_tables import (
     AMS_SOURCE,
@@ -92,6 +96,14 @@ def test_name_belongs_to_the_table_with_the_longest_domain_above_it():
     assert table_of(f"web.shop.{DOMAIN}", [outer, inner]) is inner
     assert table_of(f"shop.{DOMAIN}", [outer, inner]) is outer
     assert table_of(DOMAIN, [outer, inner]) is None
+
+
+@pytest.mark.parametrize(
+    ("networks", "is_allowed"),
+    [((), False), (("0.0.0.0/0",), False), (("127.0.1.0/24",), False), (("127.0.0.0/8",), True)],
+)
+def test_loopback_address_needs_a_loopback_network(networks, is_allowed):
+    assert (target_problem(Target("127.0.0.1"), networks) == "") == is_allowed
 
 
 def test_addresses_that_were_stored_before_networks_was_set_are_not_used():

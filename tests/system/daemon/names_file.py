@@ -25,4 +25,5 @@ def declare_names(directory: Path, endpoints: Sequence[Endpoint], *names: str) -
     targets_file = directory / "names.json"
     targets_file.with_suffix(".new").write_text(json.dumps(target_groups))
     targets_file.with_suffix(".new").replace(targets_file)
-    return f'[{TABLE_NAME}]\nfrom = ["{targets_file}"]\nup-after = 0.2\n'
+    networks = 'networks = ["127.0.0.0/8", "192.0.2.0/24"]'
+    return f'[{TABLE_NAME}]\nfrom = ["{targets_file}"]\n{networks}\nup-after = 0.2\n'

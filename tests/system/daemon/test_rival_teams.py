@@ -30,6 +30,7 @@ def harness(bind_setup: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
     top_level_toml = harness.config.read_text().partition("[lb.")[0]
     sources = json.dumps([f"{tmp_path}/{namespace}.json" for namespace in ADDRESS_BY_NAMESPACE])
     table = f"[{TABLE_NAME}]\nfrom = {sources}\nup-after = 0.2\n"
+    table += 'networks = ["127.0.0.0/8", "192.0.2.0/24"]\n'
     harness.config.write_text(f"port = 0\n{top_level_toml}{table}")
     declare(harness, "production")
     harness.start()

@@ -61,6 +61,7 @@ class TwoClusterDeployment:
         self.fra, self.ams = namespaces
         self.dns_setup = BindSetup(tmp_path, named)
         lb_toml = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
+        lb_toml += 'networks = ["127.0.0.0/8"]\n'
         self.cluster = make_cluster(provider_toml=self.dns_setup.toml, lb_toml=lb_toml)
         self.cluster.bootstrap()
 

@@ -79,7 +79,9 @@ class Platform:
         self.harness.config.write_text(
             self.harness.config.read_text().partition("[lb.")[0]
             + f'[discover."{DOMAIN}"]\nfrom = {sources}\nup-after = 0\n'
+            + 'networks = ["127.0.0.0/8"]\n'
             + f'[discover."{TLS_DOMAIN}"]\nfrom = "{tls_source.replace("%3D", "-tls%3D")}"\n'
+            + 'networks = ["127.0.0.0/8"]\n'
         )
         self.harness.start()
 
