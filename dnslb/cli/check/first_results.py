@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import replace
 
 import trio
 
 from dnslb.advice.check_failures import describe_limiter, describe_presumed_ban
 from dnslb.model.checks.monitor import Monitor
-from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import Pace
 from dnslb.sources.prober.one_off_budget import OneOffBudget
-from dnslb.sources.prober.one_off_check import OneOffCheckServices
-from dnslb.sources.prober.request_pacer import WAIT_S_MAX, RequestPacer
 from dnslb.sources.prober.result import CheckResult
 
 
 class FirstResults:
-    """Runs checks until ``deadline``, each in one of ``slots``. ``websites`` are auto-detected."""
+    """Runs checks until ``deadline``, each in one of ``slots``. ``websites`` use HTTP."""
 
     def __init__(
         self, websites: Collection[Monitor], slots: trio.CapacityLimiter, deadline: float
@@ -30,7 +26,6 @@ class FirstResults:
         self._websites = websites
         self._slots = slots
         self._budget = OneOffBudget(slots, deadline)
-        self._pacer = RequestPacer()
 
     def limiter_status(self, monitor: Monitor) -> int:
         """Return the status code of a limiter on a website's address; 0 if it shows none."""
@@ -42,13 +37,13 @@ class FirstResults:
         describe = describe_presumed_ban if is_presumed else describe_limiter
         return describe(monitor.host, self.limiter_status(monitor))
 
-    async def run(
-        self, monitor: Monitor, context: CheckContext, services: OneOffCheckServices
-    ) -> None:
+    async def run(self, monitor: Monitor, context: CheckContext) -> None:
         if monitor in self._websites:
             await self._check_website(monitor, context)
-        else:
-            await self._check_url(monitor, context, services)
+            return
+        async with self._slots:
+            self.started.add(monitor)
+            self.results[monitor] = await check_once(monitor, context)
 
     async def _check_website(self, monitor: Monitor, context: CheckContext) -> None:
         async def request(pace: Pace) -> CheckResult:
@@ -60,19 +55,6 @@ class FirstResults:
         result = await self._budget.send(monitor.host, request, lambda result: result.http_status)
         if result is not None:
             self.results[monitor] = result
-
-    async def _check_url(
-        self, monitor: Monitor, context: CheckContext, services: OneOffCheckServices
-    ) -> None:
-        async with self._slots:
-            self.started.add(monitor)
-            result = self.results[monitor] = await check_once(monitor, context)
-            if result.reason.may_be_rate_limit:
-                services.pacer = self._pacer
-                self._pacer.record_failure(monitor, result.reason, mono_s())
-                timeout_s = min(monitor.timeout_s + 2 * WAIT_S_MAX, 60)
-                patient_monitor = replace(monitor, timeout_s=timeout_s)
-                self.results[monitor] = await check_once(patient_monitor, context)
 
     def discard_rejections(self) -> None:
         """Treat the checks that a limiter has rejected or delayed as skipped.

@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 
 from dnslb.api.text import join_limited
-from dnslb.model.balancers.auto_checks import with_auto_checks
+from dnslb.model.balancers.auto_checks import needs_turns, with_auto_checks
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.paced_urls import with_paced_urls
 
 UNMENTIONED_INTERVAL_S_MAX = 60.0
 ADDRESSES_SHOWN_MAX = 3
@@ -14,7 +15,8 @@ ADDRESSES_SHOWN_MAX = 3
 
 def describe_page_interval(lbs: tuple[LoadBalancer, ...]) -> str:
     """Return a note on the longest interval of a page check if that exceeds a minute, or ""."""
-    checks = [check for lb in with_auto_checks(lbs, {}, {}) for check in lb.auto_checks.checks]
+    lbs = with_paced_urls(with_auto_checks(lbs, {}, {}), {})
+    checks = [check for lb in lbs for check in lb.endpoints if needs_turns(check.monitor)]
     interval_s = max((check.monitor.interval_s for check in checks), default=0.0)
     if interval_s <= UNMENTIONED_INTERVAL_S_MAX:
         return ""

@@ -150,7 +150,10 @@ class CheckKeys:
     """Keys that apply to all health checks; they set fields of `Monitor`."""
 
     interval_s = LbKey(
-        "interval", duration(0.1, 3600), "interval between health checks", cname=Cname.APPLIES
+        "interval",
+        duration(0.1, 3600),
+        "interval between health checks; without it, longer if the server has many HTTP checks",
+        cname=Cname.APPLIES,
     )
     timeout_s = LbKey(
         "timeout",

@@ -26,7 +26,7 @@ from dnslb.daemon.alerters.overloaded_servers import ErrorCount, OverloadAlerter
 from dnslb.decide.selection.overrides import find_override
 from dnslb.decide.status.explanations import format_time
 from dnslb.incidents.check_error_rates import ErrorRate, high_error_rates
-from dnslb.model.balancers.auto_checks import is_website_check
+from dnslb.model.balancers.auto_checks import needs_turns
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.state.decision_settings import Settings
@@ -89,7 +89,7 @@ class UnstableServerAlerter:
                 for use, rate in self._judge_port(monitors, status, settings, histories):
                     by_server[use.address].names.add(use.name)
                     by_server[use.address].error_rates.append(rate)
-                count = count_errors(filter(is_website_check, monitors), histories.recent_checks)
+                count = count_errors(filter(needs_turns, monitors), histories.recent_checks)
                 if count.errors:
                     host = monitors[0].host  # Of its ports, the one with the most errors counts.
                     count_by_address[host] = max(count, count_by_address.get(host, count))

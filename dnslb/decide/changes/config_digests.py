@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.paced_urls import as_configured
 from dnslb.model.cname import CNAME
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.grouping import group_pairs
@@ -79,7 +80,7 @@ def deletion_digests(settings: Settings) -> dict[str, bytes]:
 
 def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     """Return the endpoints as configured, without discovered ones or auto-detected checks."""
-    endpoints = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
+    endpoints = tuple(map(as_configured, lb.endpoints[: len(lb.endpoints) - len(lb.found)]))
     if not lb.auto_checks.servers:
         return endpoints
     return (*(ep for ep in endpoints if ep not in lb.auto_checks.checks), *lb.auto_checks.servers)
@@ -98,7 +99,7 @@ class DigestComparison:
     ) -> None:
         self._active_digests = endpoint_digests(digests)
         self._is_migrated = is_migrated
-        endpoints = (*_configured_endpoints(lb), *lb.found)
+        endpoints = (*_configured_endpoints(lb), *map(as_configured, lb.found))
         self._monitor_ids_by_addr = _check_ids_by_address(lb, endpoints)
         fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities(endpoints)}

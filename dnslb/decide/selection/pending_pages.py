@@ -27,7 +27,9 @@ from dnslb.model.balancers.auto_checks import (
     FIRST_CHECKS_PER_S_MAX,
     first_checks_per_s,
     is_infrequent_page_check,
-    is_website_check,
+    is_paced_url,
+    needs_turns,
+    port_check_of,
 )
 from dnslb.model.votes.health import UNKNOWN, UP
 
@@ -154,7 +156,14 @@ class PendingPages:
     ) -> bool:
         """Return whether only page checks lack a result, and no agent votes the address down."""
         other_states = [health.states[p] for p in entry.positions if p not in self._positions]
-        if len(other_states) == len(entry.positions) or set(other_states) != {UP}:
+        if len(other_states) == len(entry.positions):
+            return False
+        # A URL's port check is no endpoint of the name.
+        index_of = votes.details.monitors.index_of
+        monitors = (health.lb.endpoints[p].monitor for p in entry.positions if p in self._positions)
+        ports = (port_check_of(url, url.port) for url in filter(is_paced_url, monitors))
+        other_states += [votes.states[index_of[port]] for port in ports]
+        if set(other_states) != {UP}:
             return False
         if health.lb.lacks_role_check(entry.address, entry.priority):
             return False
@@ -201,7 +210,7 @@ def _unchecked_positions(health: BalancerHealth, votes: VoteTally) -> Collection
     return tuple(
         position
         for position, (endpoint, index) in checks
-        if is_website_check(endpoint.monitor) and votes.awaits_first_results(index)
+        if needs_turns(endpoint.monitor) and votes.awaits_first_results(index)
     )
 
 

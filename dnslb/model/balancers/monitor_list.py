@@ -14,6 +14,7 @@ from functools import cached_property
 from itertools import compress, count
 from operator import attrgetter, is_not
 
+from dnslb.model.balancers.auto_checks import is_infrequent_page_check, is_paced_url, port_check_of
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.fingerprint import digest_of
@@ -95,6 +96,12 @@ def _add_peer_names(
             names_of(monitor)[plain_name(lb.name) + suffix] = None
 
 
+def _port_checks_of_urls(monitors: Iterable[Monitor]) -> list[Monitor]:
+    """Return the checks by which an agent notices that a port with many URL checks is down."""
+    urls = filter(is_infrequent_page_check, filter(is_paced_url, monitors))
+    return [port_check_of(url, url.port) for url in urls]
+
+
 def _shared_length(first: Iterable[Monitor], second: Iterable[Monitor], length_max: int) -> int:
     """Return for how many items two sequences begin with the same objects."""
     return min(next(compress(count(), map(is_not, first, second)), length_max), length_max)
@@ -150,8 +157,8 @@ class MonitorList:
                 if e.address in name_index and e.monitor.protocol in HTTP_PROTOCOLS:
                     name_index.add_neighbours(names[index_for(e.monitor)], name, e.address)
         _add_peer_names(loadbalancers, lambda monitor: names[index_for(monitor)])
-        for anchor in anchors:
-            index_for(anchor)
+        for monitor in (*_port_checks_of_urls(index_by_monitor), *anchors):
+            index_for(monitor)
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.
         slots += range(endpoint_monitor_count, len(index_by_monitor))
         name_lists = tuple([tuple(names[index]) for index in index_by_monitor.values()])

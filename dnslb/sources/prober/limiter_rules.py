@@ -27,6 +27,8 @@ PATIENCE_S = FAILOVER_DELAY_S_MAX - QUIET_S
 
 _RESET_S_BY_STATUS = {503: PAUSE_S, 403: QUIET_S, 429: math.inf}
 REJECTION_STATUSES = frozenset(_RESET_S_BY_STATUS)
+BAN_STATUSES = frozenset(status for status, s in _RESET_S_BY_STATUS.items() if s > PAUSE_S)
+"""Those that may last for as long as the requests continue."""
 
 
 def is_own_status(status: int, *, after_pause_s: float) -> bool:

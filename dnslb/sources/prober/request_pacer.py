@@ -4,7 +4,7 @@ A redirect, or several checks of one server, sends requests within milliseconds.
 burst, as in nginx's ``limit_req``, rejects all but the first. Servers that have not returned such a
 status are not paced, because that would delay their checks for nothing.
 
-The agents' website checks have a `RequestBudget` instead.
+It serves the URL checks that keep their quick retry. All others have a `RequestBudget`.
 """
 
 from __future__ import annotations

@@ -6,10 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck, with_auto_checks
+from dnslb.model.balancers.auto_checks import (
+    AutoCheck,
+    StoredAutoCheck,
+    needs_turns,
+    with_auto_checks,
+)
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.sources.prober.scheduling.probe import Probe
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.config.loading import ConfigLoader
 
@@ -34,11 +38,7 @@ def test_agents_budget_a_website_with_expect_and_its_own_timing(
         ("port", False),
         ("options", False),
     ]
-    assert [Probe(monitor, 0.0, 0.0).is_website_check for monitor in monitors] == [
-        True,
-        False,
-        True,
-    ]
+    assert list(map(needs_turns, monitors)) == [True, False, True]
 
 
 @pytest.mark.parametrize(

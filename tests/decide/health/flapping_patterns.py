@@ -79,7 +79,7 @@ def count_dns_changes(pattern: FlapPattern) -> int:
         while transition_at <= now_s:
             is_server_up = will_be_up
             if not will_be_up and last_check is not None:
-                schedule.recheck_suspect(last_check.probe, now_s)
+                schedule.rechecks.recheck_suspect(last_check.probe, now_s)
             transition_at, will_be_up = next(transitions)
         _, due_checks = schedule.process_due(now_s)
         for last_check in due_checks:

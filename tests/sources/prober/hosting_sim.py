@@ -109,7 +109,7 @@ class HostingSim(ScheduleSim):
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         for monitor in monitors:
-            self.schedule.recheck(monitor, self.now)
+            self.schedule.rechecks.recheck(monitor, self.now)
 
     def run(self, seconds: float) -> HostingSim:
         """Run for a while, and count only the requests of that time."""

@@ -34,7 +34,7 @@ def test_failure_report_overtakes_other_rechecks() -> None:
     sim = started()
     *others, reported_page = sim.pages_by_due_time()
     sim.recheck([*others, reported_page])
-    sim.schedule.recheck_if_up(reported_page, sim.now)
+    sim.schedule.rechecks.recheck_if_up(reported_page, sim.now)
     assert sim.run(TURN_S + 0.02).request_count([reported_page]) == 1
 
 
@@ -45,7 +45,7 @@ def test_rechecks_run_once_each_in_the_order_of_their_requests() -> None:
     since = sim.now
     assert sim.run(6).request_count(pages) == len(pages)
     assert sorted(pages, key=sim.start_times_by_monitor.get) == pages
-    assert all(sim.schedule.has_settled_since(page, since, sim.now) for page in pages)
+    assert all(sim.schedule.rechecks.has_settled_since(page, since, sim.now) for page in pages)
 
 
 def test_sweep_overtakes_other_rechecks() -> None:
@@ -70,7 +70,7 @@ def test_page_that_timed_out_does_not_wait_for_those_that_returned_without_a_che
     page = sim.pages_by_due_time()[-1]
     sim.restart_server()
     sim.run(2).faults = {page: None}
-    sim.schedule.recheck_if_up(page, sim.now)
+    sim.schedule.rechecks.recheck_if_up(page, sim.now)
     while sim.schedule.probes[page].vote.value == UP:
         sim.run(0.1)
     sim.faults = {}
@@ -83,8 +83,10 @@ def test_hanging_pages_block_only_routine_rechecks() -> None:
     *others, routine_page, suspect_page, reported_page = sim.pages_by_due_time()
     sim.faults = dict.fromkeys(others[-4:], None)
     sim.recheck([*others[-4:], routine_page])
-    sim.run(9 * TURN_S).schedule.recheck_suspect(sim.schedule.probes[suspect_page], sim.now)
-    sim.schedule.recheck_if_up(reported_page, sim.now)
+    sim.run(9 * TURN_S).schedule.rechecks.recheck_suspect(
+        sim.schedule.probes[suspect_page], sim.now
+    )
+    sim.schedule.rechecks.recheck_if_up(reported_page, sim.now)
     sim.run(4.5)
     assert sim.request_count([suspect_page]) == sim.request_count([reported_page]) == 1
     assert sim.request_count([routine_page]) == 0
@@ -97,7 +99,7 @@ def test_no_page_is_rechecked_while_the_port_is_down() -> None:
     sim.fail([sim.port, *sim.pages], CheckResult(False, REFUSED))
     sim.run(2).recheck(sim.pages)
     assert sim.run(5).request_count(sim.pages) <= 3
-    assert sim.schedule.has_settled_since(sim.pages[0], sim.now, sim.now)
+    assert sim.schedule.rechecks.has_settled_since(sim.pages[0], sim.now, sim.now)
 
 
 @pytest.mark.parametrize(("name_count", "interval_s"), [(41, 80.0), (100, 320.0)])
@@ -190,5 +192,5 @@ def test_first_round_is_not_slowed_down_by_a_cpu_shortage_while_it_waits() -> No
 def test_forced_rechecks_have_the_pace_of_a_first_start() -> None:
     sim = HostingSim(name_count=900, interval_s=1280.0).started().run(5)
     for page in sim.pages:
-        sim.schedule.force_recheck(page, sim.now)
+        sim.schedule.rechecks.force_recheck(page, sim.now)
     assert 80 <= sim.run(20).request_count(sim.pages) <= 101

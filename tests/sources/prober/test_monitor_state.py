@@ -32,7 +32,7 @@ def make_schedule(**options: float) -> tuple[CheckScheduler, Probe]:
 def run_check(
     schedule: CheckScheduler, result: CheckResult, now: float, duration_s: float = 0.0
 ) -> None:
-    schedule.recheck(schedule.monitors.monitors[0], now)
+    schedule.rechecks.recheck(schedule.monitors.monitors[0], now)
     _, (check,) = schedule.process_due(now)
     schedule.record_result(check, result, now + duration_s)
 

@@ -127,7 +127,7 @@ def test_presumed_page_needs_the_usual_number_of_failures() -> None:
     sim = hung()
     page = sim.pages_by_due_time()[30]
     sim.faults[page] = (BAD_GATEWAY, 0.01)
-    sim.schedule.recheck_if_up(page, sim.now)
+    sim.schedule.rechecks.recheck_if_up(page, sim.now)
     while sim.schedule.probes[page].vote.state == "up":
         sim.run(0.02)
     assert page in presumed(sim)

@@ -17,8 +17,8 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S_MAX, Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, inconclusive
 from dnslb.sources.prober.scheduling.probe import Check
+from dnslb.sources.prober.scheduling.rechecks import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_REPORT_VOTES_PER_S
-from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET, STALE_RESULT
 from tests.fake_clock import FakeClock
 from tests.leaks import ProcessSnapshot

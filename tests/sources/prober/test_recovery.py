@@ -162,7 +162,7 @@ def test_single_pass_among_failures_does_not_bring_a_page_back() -> None:
     probe = sim.schedule.probes[page]
     sim.fail(other for other in sim.pages if other != page)
     suspected_at = sim.run(0.5).now
-    sim.schedule.recheck_suspect(probe, suspected_at)
+    sim.schedule.rechecks.recheck_suspect(probe, suspected_at)
     while probe.vote.passed_at < suspected_at:
         assert sim.run(0.03).now < suspected_at + 5
     assert probe.vote.state == "down-rising"

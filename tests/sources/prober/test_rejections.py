@@ -87,7 +87,7 @@ def test_clear_waits_for_a_response_from_the_application(interval_s, response, e
     sim.run_until(server.admitted_at + interval_s + 0.1)
     server.response = response
     cleared_at = sim.now
-    while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
+    while not sim.schedule.rechecks.has_settled_since(monitor, cleared_at, sim.now):
         assert sim.now < cleared_at + 5
         sim.run_until(sim.now + 0.02)
     assert server.admitted_at > cleared_at
@@ -101,7 +101,7 @@ def test_clear_does_not_accept_a_rejection_because_of_an_old_one():
     sim.run_until(sim.now + 110)
     server.response, server.admitted_at = ERROR, sim.now
     cleared_at = sim.now
-    while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
+    while not sim.schedule.rechecks.has_settled_since(monitor, cleared_at, sim.now):
         assert sim.now < cleared_at + 5
         sim.run_until(sim.now + 0.02)
     assert sim.schedule.probes[monitor].vote.value != UP

@@ -81,7 +81,7 @@ def test_crash_is_detected_without_a_turn():
     sim = GuardedSim(12).started()
     sim.recheck(sim.pages)
     sim.run(1).fail([sim.port, *sim.pages], CheckResult(False, REFUSED))
-    sim.schedule.recheck_suspect(sim.schedule.probes[sim.pages[0]], sim.now)
+    sim.schedule.rechecks.recheck_suspect(sim.schedule.probes[sim.pages[0]], sim.now)
     assert sim.run(0.1).reported([sim.port]) == {DOWN}
 
 

@@ -130,7 +130,7 @@ def test_failures_that_other_agents_report_do_not_make_a_few_websites_look_like_
     broken_pages = sim.pages_by_due_time()[100:120]
     sim.fail(broken_pages)
     for page in broken_pages:
-        sim.schedule.recheck_if_up(page, sim.now)
+        sim.schedule.rechecks.recheck_if_up(page, sim.now)
     assert sim.run(60).reported(broken_pages) == {DOWN}
     assert sim.ever_reported(set(sim.pages) - set(broken_pages)) <= {UNKNOWN, UP}
 

@@ -24,9 +24,8 @@ from dnslb.sources.prober.scheduling.probe import (
     RELOAD_S_MAX,
     Check,
 )
+from dnslb.sources.prober.scheduling.rechecks import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.schedule import (
-    RECHECK_BURST,
-    RECHECKS_PER_S,
     ROUND_CHECKS_PER_S_MAX,
     STARTS_MAX,
     CheckScheduler,
@@ -660,7 +659,7 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     )
     sim.run_until(1.0)
     for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
-        sim.schedule.recheck(monitor, 1.0)
+        sim.schedule.rechecks.recheck(monitor, 1.0)
     sim.run_until(20.0)
     assert sim.start_times_by_monitor[slow_monitor][1:] == [1.0]
     assert [
@@ -676,7 +675,7 @@ def test_rechecks_are_limited_in_number() -> None:
     sim.run_until(20.0)
     old_start_count = sim.schedule.counts.started
     for monitor in monitors:
-        sim.schedule.recheck(monitor, 20.0)
+        sim.schedule.rechecks.recheck(monitor, 20.0)
     sim.run_until(20.001)
     assert sim.schedule.counts.started - old_start_count <= RECHECK_BURST + 5
     sim.run_until(21.0)
@@ -699,11 +698,11 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     )
     sim.run_until(5.0)
     probe = sim.schedule.probes[monitors[0]]
-    sim.schedule.recheck_suspect(probe, 5.0)
+    sim.schedule.rechecks.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
     assert [len(sim.start_times_by_monitor[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
     is_up = False
-    sim.schedule.recheck_suspect(probe, 6.0)
+    sim.schedule.rechecks.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
     assert sim.schedule.report.votes == bytes([DOWN] * 5 + [UP])
 
@@ -748,9 +747,9 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     )
     sim.run_until(5.0)
     if hint == "another agent":
-        sim.schedule.recheck_if_up(monitor, 5.0)
+        sim.schedule.rechecks.recheck_if_up(monitor, 5.0)
     else:
-        sim.schedule.recheck_suspect(sim.schedule.probes[monitor], 5.0)
+        sim.schedule.rechecks.recheck_suspect(sim.schedule.probes[monitor], 5.0)
     sim.run_until(10.0)
     assert len(sim.start_times_by_monitor[monitor]) == 3
     assert bytes([DOWN]) not in [votes for _, votes, _ in sim.reports]
@@ -772,7 +771,7 @@ def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
         sim.run_until(began_at)
         for delay_s in (0.0, 0.01, 0.03):
             sim.run_until(began_at + delay_s)
-            sim.schedule.recheck(monitor, sim.now)
+            sim.schedule.rechecks.recheck(monitor, sim.now)
         sim.run_until(20.0)
         assert DOWN not in b"".join(votes for _, votes, _ in sim.reports)
 
@@ -807,7 +806,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
 def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder: Responder) -> None:
     sim = failing_sim(responder)
     sim.run_until(10.6)
-    sim.schedule.recheck_if_up(tcp_monitor(1), sim.now)
+    sim.schedule.rechecks.recheck_if_up(tcp_monitor(1), sim.now)
     sim.run_until(12.5)
     assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
@@ -1067,7 +1066,7 @@ def test_pass_before_a_clear_does_not_replace_its_rate_limited_check(
     sim.run_until(10)
     sim.run_until(passed_at + interval_s + 0.1)
     cleared_at = sim.now
-    while not sim.schedule.has_settled_since(monitor, cleared_at, sim.now):
+    while not sim.schedule.rechecks.has_settled_since(monitor, cleared_at, sim.now):
         assert sim.now < cleared_at + 1.5
         sim.run_until(sim.now + 0.02)
     assert sim.schedule.probes[monitor].vote.value == expected_vote
@@ -1100,10 +1099,10 @@ def test_forced_recheck_is_repeated_if_it_looks_rate_limited(
 ):
     monitor, sim = rate_limited_rare_check(0.9, breaks_at)
     sim.run_until(10)
-    sim.schedule.recheck(monitor, sim.now)
+    sim.schedule.rechecks.recheck(monitor, sim.now)
     for requested_at in (10.1, 10.2):
         sim.run_until(requested_at)
-        sim.schedule.force_recheck(monitor, sim.now)
+        sim.schedule.rechecks.force_recheck(monitor, sim.now)
     sim.run_until(12)
     assert distinct_votes(sim) == expected_votes
 
@@ -1112,7 +1111,7 @@ def test_pass_of_a_forced_recheck_also_serves_a_request_just_after_it():
     monitor, sim = rate_limited_rare_check(2)
     for requested_at in (10.0, 10.1):
         sim.run_until(requested_at)
-        sim.schedule.force_recheck(monitor, sim.now)
+        sim.schedule.rechecks.force_recheck(monitor, sim.now)
     sim.run_until(15)
     assert distinct_votes(sim) == [UP]
 
@@ -1120,9 +1119,9 @@ def test_pass_of_a_forced_recheck_also_serves_a_request_just_after_it():
 def test_pass_for_another_agent_does_not_serve_a_later_forced_recheck():
     monitor, sim = rate_limited_rare_check(0, breaks_at=10.05)
     sim.run_until(10)
-    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.schedule.rechecks.recheck_if_up(monitor, sim.now)
     sim.run_until(10.1)
-    sim.schedule.force_recheck(monitor, sim.now)
+    sim.schedule.rechecks.force_recheck(monitor, sim.now)
     sim.run_until(12)
     assert distinct_votes(sim) == [UP, DOWN]
 
@@ -1135,7 +1134,7 @@ def test_requested_rechecks_of_a_rare_check_respect_a_rate_limit(
     monitor, sim = rate_limited_rare_check(0.9, breaks_at, status)
     for requested_at in (10.0, 10.1, 10.5):
         sim.run_until(requested_at)
-        sim.schedule.recheck_if_up(monitor, sim.now)
+        sim.schedule.rechecks.recheck_if_up(monitor, sim.now)
     sim.run_until(12)
     assert distinct_votes(sim) == expected_votes
 
@@ -1144,10 +1143,10 @@ def test_report_during_a_rate_limited_check_does_not_make_it_count():
     monitor, sim = rate_limited_rare_check(0.9)
     for requested_at in (10.0, 10.1):
         sim.run_until(requested_at)
-        sim.schedule.recheck(monitor, sim.now)
+        sim.schedule.rechecks.recheck(monitor, sim.now)
     sim.run_until(10.1005)
     assert sim.schedule.probes[monitor].state == "running"
-    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.schedule.rechecks.recheck_if_up(monitor, sim.now)
     sim.run_until(12)
     assert distinct_votes(sim) == [UP]
 
@@ -1155,11 +1154,11 @@ def test_report_during_a_rate_limited_check_does_not_make_it_count():
 def test_recheck_for_another_agent_survives_a_discarded_check():
     monitor, sim = rate_limited_rare_check(0, breaks_at=10.02)
     sim.run_until(10)
-    sim.schedule.recheck(monitor, sim.now)
+    sim.schedule.rechecks.recheck(monitor, sim.now)
     sim.run_until(10.05)
-    sim.schedule.recheck_if_up(monitor, sim.now)
+    sim.schedule.rechecks.recheck_if_up(monitor, sim.now)
     sim.run_until(10.1)
-    sim.schedule.recheck_suspect(sim.schedule.probes[monitor], sim.now)
+    sim.schedule.rechecks.recheck_suspect(sim.schedule.probes[monitor], sim.now)
     sim.run_until(12)
     assert distinct_votes(sim) == [UP, DOWN]
 

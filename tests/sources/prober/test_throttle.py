@@ -160,7 +160,7 @@ def test_requested_check_goes_ahead_of_the_suspects() -> None:
     sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
     anchor = next(monitor for monitor in sim.starve(1) if monitor.host == HOSTS[0])
     for _ in range(3):
-        sim.schedule.recheck_if_up(anchor, sim.now)
+        sim.schedule.rechecks.recheck_if_up(anchor, sim.now)
         assert anchor in sim.starve(URGENT_BATCH_GAP_S_MAX)
     assert sim.schedule.throttle.expects_down_votes
 
@@ -171,7 +171,7 @@ def test_requested_check_keeps_its_priority_during_the_pause_after_a_pass() -> N
     while not (passed := sim.starve(0.1)):
         pass
     sim.starve(0.1)
-    sim.schedule.recheck_if_up(passed[0], sim.now)
+    sim.schedule.rechecks.recheck_if_up(passed[0], sim.now)
     assert passed[0] in sim.starve(RATE_LIMIT_PAUSE_S + URGENT_BATCH_GAP_S_MAX)
 
 

@@ -20,7 +20,7 @@ from dnslb.daemon.commands.unchecked.vote_delays import (
 )
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, is_website_check
+from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, needs_turns
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.names import parse_qualified_name, plain_name
@@ -274,7 +274,7 @@ class ClearEvidence:
 
 def _turns_s(monitors: Iterable[Monitor]) -> float:
     """Return how long the last of these checks waits for the request budget of its address."""
-    counts = Counter(monitor.host for monitor in monitors if is_website_check(monitor))
+    counts = Counter(monitor.host for monitor in monitors if needs_turns(monitor))
     return (max(counts.values(), default=1) - 1) / WEBSITE_REQUESTS_PER_S
 
 

@@ -2,6 +2,9 @@
 
 A server (address and port) is *shared* if it has a port check and more than `FULL_RATE_NAMES_MAX`
 website checks. Each website is then checked rarely.
+
+A URL check with a default interval counts as a website check if its port has as many, or once its
+address has shown a ban.
 """
 
 from __future__ import annotations
@@ -11,12 +14,16 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dnslb.model.balancers.auto_checks import (
     FULL_RATE_NAMES_MAX,
     is_options_check,
+    is_paced_url,
     is_port_check,
+    needs_turns,
     url_on_any_server,
 )
 from dnslb.model.checks.monitor import HostPort
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import DOWN
+from dnslb.sources.prober.limiter_rules import BAN_STATUSES
+from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.address import Address
 from dnslb.sources.prober.scheduling.probe import EARLY_TIMER_MARGIN_S, NEVER, Probe
 from dnslb.sources.prober.scheduling.sample import Sample
@@ -39,14 +46,22 @@ class Addresses:
         self._ports: dict[HostPort, list[Probe]] = {}
         # Those that have a check to start, now or later.
         self._busy: dict[Address, None] = {}
+        # For each address, the quick URL check that got its latest response, if that may be a ban.
+        self._rejected_url_by_host: dict[str, Probe] = {}
+        self._banning_hosts: set[str] = set()
 
     # -------------------------------------------------------------------- the monitor list
 
     def set_probes(self, probes: Collection[Probe], now: float) -> None:
         """Switch to a new list, in which each address, sample and website keeps its state."""
-        websites = [probe for probe in probes if probe.is_website_check]
+        hosts = {probe.monitor.host for probe in probes}
+        self._banning_hosts &= hosts
+        self._rejected_url_by_host = {
+            h: p for h, p in self._rejected_url_by_host.items() if h in hosts
+        }
+        websites = [probe for probe in probes if self._needs_turns(probe)]
         for probe in probes:
-            if not probe.is_website_check:
+            if not self._needs_turns(probe):
                 probe.website = None  # A reload can change the kind of a check.
         self._ports = dict(group_by((p for p in probes if is_port_check(p.monitor)), _host_port))
         old_addresses, self.by_host = self.by_host, {}
@@ -65,6 +80,27 @@ class Addresses:
             address.set_samples(self._assign_samples(address, host_probes, old_samples), now)
         self._busy = dict.fromkeys(self.by_host.values())
         _link_siblings(websites)
+
+    def _needs_turns(self, probe: Probe) -> bool:
+        monitor = probe.monitor
+        return needs_turns(monitor) or (
+            is_paced_url(monitor) and monitor.host in self._banning_hosts
+        )
+
+    def shows_ban(self, probe: Probe, result: CheckResult) -> bool:
+        """Record the result of a quick URL check, and return whether its address seems to ban us.
+
+        The next `set_probes` then gives its URL checks the request budget. That takes two checks in
+        a row, because a 429 may also be one URL's own response, as on a Vault standby.
+        """
+        host = probe.monitor.host
+        if result.healthy or result.http_status not in BAN_STATUSES:
+            self._rejected_url_by_host.pop(host, None)
+            return False
+        if self._rejected_url_by_host.setdefault(host, probe) is probe:
+            return False
+        self._banning_hosts.add(host)
+        return True
 
     def _assign_samples(
         self,

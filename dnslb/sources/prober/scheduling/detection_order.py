@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from dnslb.model.balancers.auto_checks import detection_result, is_https_enough
+from dnslb.model.balancers.auto_checks import detection_result, is_https_enough, is_website_check
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.votes.health import UNKNOWN, UP
 from dnslb.sources.prober.scheduling.probe import Probe
@@ -103,4 +103,4 @@ def _is_detection_pair(first: Probe, second: Probe) -> bool:
     if not (http.protocol == "http" and https.protocol == "https"):
         return False
     is_same_website = (https.host, https.host_header) == (http.host, http.host_header)
-    return is_same_website and first.is_website_check and second.is_website_check
+    return is_same_website and is_website_check(https) and is_website_check(http)

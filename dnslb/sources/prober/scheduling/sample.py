@@ -9,7 +9,7 @@ in a row. Static websites may never have failed, so a website that did fail has 
 
 A website follows the latest change until it has a result of its own from after it:
 
-- If the port refuses connections, the website is down.
+- If the port refuses connections, the website is down. So is a URL if the port is unreachable.
 - If another server passes the websites that failed here, it is *presumed* down. Otherwise their
   database may be at fault, and a withdrawal would help no client. The controller decides whether
   a presumption counts for a name (`dnslb.decide.selection.presumptions`).
@@ -25,7 +25,13 @@ from collections import Counter, deque
 from collections.abc import Container, Iterable, Sequence
 from itertools import islice
 
-from dnslb.model.balancers.auto_checks import CONTRAST_COUNT, OUTAGE_COUNT, PAGE_S, SAMPLE_COUNT
+from dnslb.model.balancers.auto_checks import (
+    CONTRAST_COUNT,
+    OUTAGE_COUNT,
+    PAGE_S,
+    SAMPLE_COUNT,
+    is_paced_url,
+)
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import REFUSED
@@ -188,7 +194,8 @@ class Sample:
 
     def record_port(self, port: Probe, now: float, *, is_port_down: bool) -> list[Probe]:
         """Act on a port check's result, and return the websites whose vote that has changed."""
-        if is_port_down and not self.is_port_down:
+        has_closed = is_port_down and not self.is_port_down
+        if has_closed:
             for website in [w for w in self._failed if w.vote.changed_at < self._passed_at]:
                 if not self.is_down:
                     self._mark_broken(website)  # The server still worked after that failure.
@@ -201,14 +208,19 @@ class Sample:
 
         was_refusing = self._is_refusing
         self._is_refusing = port.vote.state == "down" and port.vote.reason == REFUSED
-        if was_refusing or not self._is_refusing:
+        if self._is_refusing and not was_refusing:
+            websites = [w for w in self._websites if _has_worked(w) or is_paced_url(w.monitor)]
+        elif has_closed:
+            # The port check is an endpoint of a bare address, but not of a URL.
+            websites = [w for w in self._websites if is_paced_url(w.monitor)]
+        else:
             return []
-        refused = [w for w in self._websites if w.vote.value != DOWN and _has_worked(w)]
-        for website in refused:
-            website.vote.adopt_failure(REFUSED, now)
+        failed = [website for website in websites if website.vote.value != DOWN]
+        for website in failed:
+            website.vote.adopt_failure(port.vote.reason or REFUSED, now)
             self._failed[website] = None
             self.backlog.pop(website, None)
-        return refused
+        return failed
 
     def record_result(
         self, website: Probe, old_state: VoteState, now: float, *, has_passed: bool

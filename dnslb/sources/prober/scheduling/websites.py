@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import NamedTuple, Protocol, TypeVar
 
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks import is_options_check, is_paced_url
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S, is_own_status
@@ -113,7 +113,7 @@ class Website:
             return False
         if not result.healthy:
             return True
-        if self._is_usual(status) or vote.monitor.has_own_expect:
+        if self._is_usual(status) or vote.monitor.has_own_expect or is_paced_url(vote.monitor):
             return False
         # Detection has chosen a check that accepts 403, so the website may always have returned it.
         return status == HTTPStatus.TOO_MANY_REQUESTS or bool(self._usual_status)

@@ -1,0 +1,128 @@
+"""Lengthens the default interval of HTTP checks that are written as a URL, if a port has many.
+
+Together, they then send about one request per second. Up to `FULL_RATE_NAMES_MAX` of them are
+otherwise like any URL check. More have the intervals, the request budget and the sample of
+auto-detected website checks.
+
+A check keeps its interval if the operator has set it, or if most names on its port share it, as
+they do a check in ``[servers]``.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.model.balancers.auto_checks import (
+    FULL_RATE_NAMES_MAX,
+    PAGE_INTERVALS_S,
+    page_interval_s,
+)
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, HostPort, Monitor
+from dnslb.model.grouping import group_pairs
+from dnslb.model.names import plain_name
+
+_PACED_INTERVALS_S = (*map(float, range(2, FULL_RATE_NAMES_MAX)), *PAGE_INTERVALS_S)
+
+
+class _CacheEntry(NamedTuple):
+    unpaced_lb: LoadBalancer
+    intervals_s: tuple[float | None, ...]
+    paced_lb: LoadBalancer
+
+
+PacingCache = dict[str, _CacheEntry]
+"""The cache of `with_paced_urls`, by name. Among thousands of names, few change at a time."""
+
+
+def with_paced_urls(lbs: tuple[LoadBalancer, ...], cache: PacingCache) -> tuple[LoadBalancer, ...]:
+    """Return the load balancers with the intervals that their URL checks' ports allow."""
+    interval_by_monitor = _paced_intervals_s(lbs)
+    if not interval_by_monitor:
+        cache.clear()
+        return lbs
+    paced_lbs = tuple(_pace_cached(lb, interval_by_monitor, cache) for lb in lbs)
+    for name in cache.keys() - {lb.name for lb in lbs}:
+        del cache[name]
+    return paced_lbs
+
+
+def as_configured(endpoint: Endpoint) -> Endpoint:
+    """Return an endpoint as it was before `with_paced_urls`."""
+    if endpoint.monitor.kind != "paced-url":
+        return endpoint
+    return replace(endpoint, monitor=_unpaced(endpoint.monitor))
+
+
+def ids_at_other_paces(monitor: Monitor) -> Iterator[str]:
+    """Yield the ids that a URL check has on members with fewer or more names, nearest first."""
+    if monitor.kind != "paced-url" and not _may_be_paced(monitor):
+        return
+    intervals_s = {Monitor.interval_s, *_PACED_INTERVALS_S} - {monitor.interval_s}
+    for interval_s in sorted(intervals_s, key=lambda other_s: abs(other_s - monitor.interval_s)):
+        is_default = interval_s == Monitor.interval_s
+        yield (_unpaced(monitor) if is_default else _paced(monitor, interval_s)).wire_id
+
+
+def _may_be_paced(monitor: Monitor) -> bool:
+    is_http_url = monitor.kind == "url" and monitor.protocol in HTTP_PROTOCOLS
+    # A CNAME target has no fixed address, whose port could be checked or whose turns counted.
+    return is_http_url and monitor.interval_s == Monitor.interval_s and monitor.cname is None
+
+
+def _paced_intervals_s(lbs: tuple[LoadBalancer, ...]) -> dict[Monitor, float]:
+    uses_by_port: dict[HostPort, list[tuple[Monitor, str]]] = group_pairs(
+        ((endpoint.monitor.host, endpoint.monitor.port), (endpoint.monitor, plain_name(lb.name)))
+        for lb in lbs
+        if lb.has_own_interval is False
+        for endpoint in lb.endpoints
+        if _may_be_paced(endpoint.monitor)
+    )
+    interval_by_monitor: dict[Monitor, float] = {}
+    for uses in uses_by_port.values():
+        name_count = len({name for _, name in uses})
+        name_counts = Counter(monitor for monitor, _ in dict.fromkeys(uses))
+        monitors = [monitor for monitor, count in name_counts.items() if 2 * count <= name_count]
+        if len(monitors) > 1:
+            interval_by_monitor |= dict.fromkeys(monitors, _interval_s(len(monitors)))
+    return interval_by_monitor
+
+
+def _interval_s(check_count: int) -> float:
+    if check_count <= FULL_RATE_NAMES_MAX:
+        return float(check_count)
+    return page_interval_s(check_count)
+
+
+def _pace_cached(
+    lb: LoadBalancer, interval_by_monitor: Mapping[Monitor, float], cache: PacingCache
+) -> LoadBalancer:
+    if lb.has_own_interval is not False:
+        return lb
+    intervals_s = tuple(interval_by_monitor.get(endpoint.monitor) for endpoint in lb.endpoints)
+    if not any(intervals_s):
+        return lb
+    entry = cache.get(lb.name)
+    if entry is None or entry.intervals_s != intervals_s or entry.unpaced_lb != lb:
+        entry = cache[lb.name] = _CacheEntry(lb, intervals_s, _pace(lb, interval_by_monitor))
+    return entry.paced_lb
+
+
+def _pace(lb: LoadBalancer, interval_by_monitor: Mapping[Monitor, float]) -> LoadBalancer:
+    def pace(endpoint: Endpoint) -> Endpoint:
+        if (interval_s := interval_by_monitor.get(endpoint.monitor)) is None:
+            return endpoint
+        return replace(endpoint, monitor=_paced(endpoint.monitor, interval_s))
+
+    return replace(lb, endpoints=tuple(map(pace, lb.endpoints)), found=tuple(map(pace, lb.found)))
+
+
+def _paced(monitor: Monitor, interval_s: float) -> Monitor:
+    return monitor.replace_unchecked(kind="paced-url", interval_s=interval_s)
+
+
+def _unpaced(monitor: Monitor) -> Monitor:
+    return monitor.replace_unchecked(kind="url", interval_s=Monitor.interval_s)
