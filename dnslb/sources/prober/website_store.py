@@ -4,7 +4,7 @@
   limiter's 429 or 403 after a restart would look like that of a website that has always returned
   it, and a failed server would return to DNS; see `scheduling.websites`.
 - ``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
-  does it return with that server; see `scheduling.sample`.
+  does it return with that server, whose own health is there too; see `scheduling.sample`.
 
 Both are stored by URL, so they also carry over from the detection to the detected check.
 """

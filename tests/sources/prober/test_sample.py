@@ -103,6 +103,36 @@ def test_rebooted_server_returns_to_its_unchecked_names_after_a_restart(name_cou
     assert sim.run(3).reported(sim.pages) == {UP}
 
 
+def restarted_during_an_outage(name_count):
+    """Return the new agent, and a website that was broken before the outage."""
+    memory = WebsiteMemory({}, {})
+    sim = start(name_count, memory).started()
+    broken_page = sim.pages_by_due_time()[0]
+    sim.fail([broken_page])
+    sim.run(30)
+    sim.fail(sim.pages)
+    assert names_in_dns(sim.run(15)) == 0
+    return start(name_count, memory), broken_page
+
+
+@pytest.mark.parametrize("failing_s", [0, 3, 30])
+@pytest.mark.parametrize("name_count", NAME_COUNTS)
+def test_server_returns_to_the_names_that_it_left_before_a_restart(name_count, failing_s):
+    sim, broken_page = restarted_during_an_outage(name_count)
+    sim.fail(sim.pages)
+    assert UP not in sim.run(failing_s).ever_reported(sim.pages)
+    sim.fail([broken_page])
+    assert sim.run(15).reported(set(sim.pages) - {broken_page}) == {UP}
+    assert UP not in sim.ever_reported([broken_page])
+
+
+def test_static_websites_do_not_end_an_outage_from_before_a_restart():
+    sim, _ = restarted_during_an_outage(200)
+    failed_pages = [page for n, page in enumerate(sim.pages) if n % 4]
+    sim.fail(failed_pages)
+    assert UP not in sim.run(120).ever_reported(failed_pages)
+
+
 def test_website_that_was_broken_before_a_restart_does_not_return_with_its_server():
     memory = WebsiteMemory({}, {})
     sim = start(200, memory).started()

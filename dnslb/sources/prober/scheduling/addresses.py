@@ -28,7 +28,7 @@ from dnslb.sources.prober.scheduling.address import Address
 from dnslb.sources.prober.scheduling.probe import EARLY_TIMER_MARGIN_S, NEVER, Probe
 from dnslb.sources.prober.scheduling.sample import Sample
 from dnslb.sources.prober.scheduling.turn_costs import size_budget
-from dnslb.sources.prober.scheduling.websites import Website, WebsiteMemory, website_key
+from dnslb.sources.prober.scheduling.websites import Website, WebsiteMemory, server_key, website_key
 
 
 class Addresses:
@@ -113,7 +113,9 @@ class Addresses:
             if len(on_port) <= FULL_RATE_NAMES_MAX or host_port not in self._ports:
                 continue
             for is_options, checks in group_by(on_port, _is_options_check).items():
-                sample = old_samples.get((host_port, is_options)) or Sample(address.queue)
+                sample = old_samples.get((host_port, is_options)) or Sample(
+                    address.queue, self._memory.working, server_key(checks[0].monitor)
+                )
                 self._samples[host_port, is_options] = sample
                 sample.set_websites(checks)
                 sample_by_website.update(dict.fromkeys(checks, sample))

@@ -13,7 +13,8 @@ A website follows the latest change until it has a result of its own from after 
 - If another server passes the websites that failed here, it is *presumed* down. Otherwise their
   database may be at fault, and a withdrawal would help no client. The controller decides whether
   a presumption counts for a name (`dnslb.decide.selection.presumptions`).
-- When the server is up again, so is every website that worked before the failure.
+- When the server is up again, so is every website that worked before the failure. That also
+  holds if the agent has restarted meanwhile.
 
 A website that fails by itself is *broken*. It counts once, and follows no recovery.
 """
@@ -38,6 +39,7 @@ from dnslb.sources.prober.result import REFUSED
 from dnslb.sources.prober.scheduling.probe import IN_FLIGHT, NEVER, NEW_FAILURE_S, Lane, Probe
 from dnslb.sources.prober.scheduling.server_load import EXTRA_CHECKS_MAX, ServerLoad
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, TRANSITIONS, VoteState
+from dnslb.sources.prober.scheduling.websites import WebsiteValues
 
 SETTLING_PASS_COUNT = 3
 """After a failure, the sample takes every turn until this many websites have passed in a row."""
@@ -55,10 +57,15 @@ class Sample:
     """The health of one server's websites, and the checks that are needed to know it.
 
     ``queue`` has the checks that other work is waiting for, which the sample then prefers.
+    ``working`` stores the server's health under ``key``.
     """
 
-    def __init__(self, queue: Container[Probe]) -> None:
+    def __init__(self, queue: Container[Probe], working: WebsiteValues[bool], key: str) -> None:
         self._queue = queue
+        self._working = working
+        self._key = key
+        # If the server was down before a restart: the websites that have since passed in a row.
+        self._passed_since_restart: set[Probe] | None = set() if working.get(key) is False else None
         self.is_down = False
         self.is_port_down = False
         self.load = ServerLoad()
@@ -242,11 +249,29 @@ class Sample:
             return []
         if not self.is_down:
             self._give_up_on_broken_websites(now)
-            return []
+            return self._end_stored_failure(website, now)
         if not self._recovered:
             return [] if has_passed else self._presume_failures(now)
         has_more = bool(self._failed) or any(self._following_websites())
         return [] if has_more and len(self._recovered) < SAMPLE_COUNT else self._go_up(now)
+
+    def _end_stored_failure(self, website: Probe, now: float) -> list[Probe]:
+        """Let the unchecked websites return if their server has recovered around a restart."""
+        if (passed := self._passed_since_restart) is None:
+            return []
+        if website.vote.state == "up":
+            passed.add(website)
+        elif _has_worked(website):
+            passed.clear()
+        unchecked = [w for w in self._websites if not w.has_result and w.vote.value == UNKNOWN]
+        if unchecked and len(passed) < SAMPLE_COUNT:
+            return []
+        restored = list(filter(_follows_recovery, unchecked))
+        for other in restored:
+            other.adopt_recovery(now)
+        self._change(now, is_down=False)
+        self._fill_backlog(restored)
+        return restored
 
     def _record_failure(self, website: Probe, old_value: int, now: float) -> None:
         if website.vote.value != DOWN:
@@ -321,6 +346,8 @@ class Sample:
 
     def _change(self, now: float, *, is_down: bool) -> None:
         self.is_down = is_down
+        self._working[self._key] = not is_down
+        self._passed_since_restart = None
         self._changed_at = now
         self._start_counting_again()
         self._recovered.clear()

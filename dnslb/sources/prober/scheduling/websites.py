@@ -203,7 +203,11 @@ class Website:
         return inconclusive(text)
 
 
+def server_key(monitor: Monitor) -> str:
+    """Return the key under which the health of a check's `Sample` is stored."""
+    return f"{monitor.host_port} {'OPTIONS' if is_options_check(monitor) else 'GET'}"
+
+
 def website_key(monitor: Monitor) -> str:
     """Return the `Website.key` of a check, which is stored."""
-    method = "OPTIONS" if is_options_check(monitor) else "GET"
-    return f"{monitor.host_port} {method} {monitor.host_header}{monitor.path}"
+    return f"{server_key(monitor)} {monitor.host_header}{monitor.path}"
