@@ -4,12 +4,39 @@ from __future__ import annotations
 
 import math
 
+from dnslb.incidents.website_results import ReportedResult
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import Report
+from dnslb.model.votes.health import UP, Report
 
 REPORTER_AGE_S_MAX = 60.0
 """An agent no longer counts as one that reports passes after this long without a report."""
+
+
+class _Reporter:
+    """The latest report of an agent that lists passes, and when each of its votes changed."""
+
+    def __init__(self, report: Report) -> None:
+        self.report = report
+        self._first_heard_mono = report.produced_mono
+        self._changed_mono_by_index: dict[int, float] = {}
+
+    def add_report(self, report: Report) -> None:
+        """Take the agent's next report, which must have the same monitors."""
+        if report.votes != self.report.votes:
+            pairs = enumerate(zip(report.votes, self.report.votes, strict=True))
+            changed = (index for index, (vote, old_vote) in pairs if vote != old_vote)
+            self._changed_mono_by_index |= dict.fromkeys(changed, report.produced_mono)
+        self.report = report
+
+    def not_up_since_mono(self, monitor: Monitor, now_mono: float) -> float:
+        """Return this agent's value for `ReportedResult.not_up_since_mono`."""
+        index = self.report.monitors.index_of.get(monitor)
+        if index is None or now_mono >= self.report.produced_mono + REPORTER_AGE_S_MAX:
+            return -math.inf
+        if self.report.votes[index] == UP:
+            return math.inf
+        return self._changed_mono_by_index.get(index, self._first_heard_mono)
 
 
 class ReportedPasses:
@@ -17,12 +44,16 @@ class ReportedPasses:
 
     def __init__(self) -> None:
         self._started_mono_by_monitor: dict[Monitor, float] = {}
-        self._reporter_heard_mono = -math.inf
+        self._reporters_by_agent: dict[str, _Reporter] = {}
 
     def add_report(self, report: Report) -> None:
         if report.pass_ages_s is None:
             return
-        self._reporter_heard_mono = max(self._reporter_heard_mono, report.produced_mono)
+        reporter = self._reporters_by_agent.get(report.agent)
+        if reporter is None or reporter.report.monitors != report.monitors:
+            self._reporters_by_agent[report.agent] = _Reporter(report)
+        elif report.produced_mono >= reporter.report.produced_mono:
+            reporter.add_report(report)
         for index, age_s in report.pass_ages_s.items():
             monitor = report.monitors.monitors[index]
             if not self.has_passed_since(monitor, started_mono := report.produced_mono - age_s):
@@ -41,4 +72,11 @@ class ReportedPasses:
 
     def has_reporter(self, now_mono: float) -> bool:
         """Return whether any agent reports passes. Those with the legacy format cannot."""
-        return now_mono < self._reporter_heard_mono + REPORTER_AGE_S_MAX
+        reports = (reporter.report for reporter in self._reporters_by_agent.values())
+        return any(now_mono < report.produced_mono + REPORTER_AGE_S_MAX for report in reports)
+
+    def result(self, monitor: Monitor, now_mono: float) -> ReportedResult:
+        """Return what the agents that list passes have reported about a check."""
+        times = (r.not_up_since_mono(monitor, now_mono) for r in self._reporters_by_agent.values())
+        passed_mono = self._started_mono_by_monitor.get(monitor, -math.inf)
+        return ReportedResult(passed_mono, max(times, default=-math.inf))

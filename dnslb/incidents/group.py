@@ -10,6 +10,7 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Receipts
+from dnslb.incidents.relapses import Relapses
 from dnslb.model.state.notified_incidents import Incident, UnsentAlert
 from dnslb.model.views.status import Severity
 
@@ -44,6 +45,8 @@ class AlertGroup:
     """Whether all its alerts were gone at some time after `rang_mono`."""
     has_found_failing_servers: bool = False
     """Whether `Incident.failing_servers` was set at some time after `rang_mono`."""
+    relapses: Relapses = field(default_factory=Relapses)
+    """Which of its names have recovered, and failed again."""
     spread_mono: float = -math.inf
     """When it last took in a name that keeps going down."""
     unknown_names: set[str] = field(default_factory=set)
@@ -62,9 +65,14 @@ class AlertGroup:
         return (key for key, severity in self.members.items() if severity == "critical")
 
     @property
+    def failure_keys(self) -> list[AlertKey]:
+        """Its critical alerts about the failed servers of a name."""
+        return [key for key in self.critical_keys if Kind.OUTAGE.entry in entry_of(key.kind).causes]
+
+    @property
     def failing_names(self) -> set[str]:
         """The names whose failed servers it has paged for."""
-        return {k.name for k in self.critical_keys if Kind.OUTAGE.entry in entry_of(k.kind).causes}
+        return {key.name for key in self.failure_keys}
 
     def firing(self, problems: Mapping[AlertKey, Problem]) -> list[Problem]:
         """Return those of the current ``problems`` that are its own."""

@@ -4,7 +4,8 @@
    only if they are part of the same outage (`dnslb.incidents.intake`).
 2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
 3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
-   incident without alerts of its own severity has resolved, and releases any warnings.
+   incident without alerts of its own severity has resolved, and releases any warnings. A name that
+   recovers, and then fails without the others, leaves too (`dnslb.incidents.relapses`).
 4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
    Further failed servers of its names join it after the hold-down, and it is sent again when that
    first leaves a name without a healthy address. A page is also sent again for its first held
@@ -105,6 +106,7 @@ class IncidentLog:
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
         for group in self._groups.values():
+            self._release_relapses(group, now)
             if not group.decisive_keys:
                 for key in list(group.members):
                     del self._group_by_key.pop(key).members[key]
@@ -207,6 +209,8 @@ class IncidentLog:
         group.inherited_unsent = incident.unsent_alerts
         group.detected_mono = counts_from_mono + RESOLVE_S
         returns_by_key = {alert.key: alert.return_count for alert in incident.returns}
+        recovered = incident.problems if incident.ended_wall else incident.returns
+        group.relapses.assume_recovered(alert.key.name for alert in recovered)
         for alert in incident.problems:
             self._move(alert.key, alert.severity, group)
             self._timers.restore(
@@ -425,6 +429,16 @@ class IncidentLog:
                 del self._group_by_key.pop(key).members[key]
 
     # ------------------------------------------------------------- rules 3 and 4: ending, worsening
+
+    def _release_relapses(self, group: AlertGroup, now: Now) -> None:
+        """Take the names that have failed again by themselves out of a page, so that they page."""
+        keys = group.failure_keys
+        gone_keys = {key for key in keys if self._timers[key].is_gone}
+        if names := group.relapses.update(keys, gone_keys, self._problems, now):
+            for key in [key for key in group.members if key.name in names]:
+                del self._group_by_key.pop(key).members[key]
+                if fires(self._problems, key, "critical"):
+                    self._hold_down.complete(key, "critical", now.mono)
 
     def _extend_pages(self, keys: list[AlertKey], now: Now) -> list[AlertKey]:
         """Add due critical problems to the pages about their names, and return the others."""

@@ -65,6 +65,8 @@ class Intake:
 
     def is_open_to(self, problem: Problem) -> bool:
         """Return whether a further name has the outage for which the page rang."""
+        if problem.root.name in self._group.relapses.released_names:
+            return False
         if problem.recurs_since_wall is not None:
             return self._is_open_to_repeated_outages(problem.root.name, problem.recurs_since_wall)
         if self.was_announced(problem):

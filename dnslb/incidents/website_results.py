@@ -1,8 +1,8 @@
 """Tells incidents which websites have passed or failed on a server since some time. No I/O.
 
-The agents report only states, so a website that is up may have passed a second or an hour ago. The
-built-in agent knows when its own checks passed. Without it, or where it disagrees with the
-majority, a check is assumed to pass once per interval for as long as it is up.
+A website that is up may have passed a second or an hour ago, so the agents report their passes
+during an outage. Go agents cannot. If no agent that can agrees with the majority, a check is
+assumed to pass once per interval for as long as it is up.
 """
 
 from __future__ import annotations
@@ -34,33 +34,30 @@ _CHECKS_PER_S = FULL_RATE_NAMES_MAX / PAGE_S
 _SERVERS_SHOWN_MAX = 3
 
 
-class OwnResult(NamedTuple):
-    """The results of one check, as seen by this instance's built-in agent."""
+class ReportedResult(NamedTuple):
+    """The results of one check, as seen by the agents that report their passes."""
 
     passed_mono: float
-    """When it last passed; minus infinity if it never has in this process."""
+    """When its last reported pass started; minus infinity if there is none."""
     not_up_since_mono: float
-    """Since when the agent has not voted it up; infinity if it does."""
+    """When the last of these agents' votes changed to down or unknown; infinity if one is up."""
 
 
-_NO_OWN_RESULT = OwnResult(-math.inf, -math.inf)
+_NO_RESULT = ReportedResult(-math.inf, -math.inf)
 
 
 class WebsiteResults:
-    """Answers questions about the ``views`` of one status.
-
-    ``get_own_result`` returns None for a check that this instance does not run.
-    """
+    """Answers questions about the ``views`` of one status."""
 
     def __init__(
         self,
         views: Mapping[str, LoadBalancerView],
         server_by_address: Mapping[str, str],
-        get_own_result: Callable[[Monitor], OwnResult | None] = lambda monitor: None,
+        get_result: Callable[[Monitor], ReportedResult] = lambda monitor: _NO_RESULT,
     ) -> None:
         self._views = views
         self._server_by_address = server_by_address
-        self._get_own_result = get_own_result
+        self._get_result = get_result
 
     def describe_servers(self, addresses: Iterable[str]) -> str:
         labels = server_labels(addresses, self._server_by_address, with_addresses="if-partial")
@@ -92,7 +89,7 @@ class WebsiteResults:
                 if _is_up(view, address):
                     passed_mono = self._passed_mono(view, address, now)
                 else:
-                    passed_mono = self._own_pass_mono(view, address)
+                    passed_mono = self._reported_pass_mono(view, address)
                 if passed_mono > since_mono:
                     names.add(view.name)
         return names
@@ -101,16 +98,17 @@ class WebsiteResults:
         """Return since when all checks of an address have passed, if it was up until just now."""
         times = []
         for monitor in _checks(view, address):
-            own = self._own_result(monitor)
+            result = self._get_result(monitor)
             assumed_mono = now.mono - CONFIRM_S - self._interval_s(monitor, address)
-            times.append(max(own.passed_mono, -math.inf if _agrees(own, now) else assumed_mono))
+            times.append(
+                result.passed_mono
+                if _agrees(result, now)
+                else max(result.passed_mono, assumed_mono)
+            )
         return min(times, default=math.inf)
 
-    def _own_pass_mono(self, view: LoadBalancerView, address: str) -> float:
-        return min(self._own_result(monitor).passed_mono for monitor in _checks(view, address))
-
-    def _own_result(self, monitor: Monitor) -> OwnResult:
-        return self._get_own_result(monitor) or _NO_OWN_RESULT
+    def _reported_pass_mono(self, view: LoadBalancerView, address: str) -> float:
+        return min(self._get_result(monitor).passed_mono for monitor in _checks(view, address))
 
     def _interval_s(self, monitor: Monitor, address: str) -> float:
         """Return a check's interval. The default one grows with the websites on its address."""
@@ -152,13 +150,15 @@ class WebsiteResults:
     def _count_passes(self, address: str, failed_count: int, elapsed_s: float, now: Now) -> float:
         """Return how many websites have passed on an address, while ``failed_count`` have failed.
 
-        If the built-in agent cannot tell, every check that has found no failure was a pass.
+        If the reports cannot tell, every check that has found no failure was a pass.
         """
         websites = self._websites(address)
         up = [view for view in websites if _is_up(view, address)]
         checks = (monitor for view in up for monitor in _checks(view, address))
-        if all(_agrees(self._own_result(monitor), now) for monitor in checks):
-            return sum(self._own_pass_mono(view, address) > now.mono - elapsed_s for view in up)
+        if all(_agrees(self._get_result(monitor), now) for monitor in checks):
+            return sum(
+                self._reported_pass_mono(view, address) > now.mono - elapsed_s for view in up
+            )
         checks_per_s = max(sum(1 / self.interval_s(view.name) for view in websites), _CHECKS_PER_S)
         if any(view.lacks_website_results for view in websites):
             checks_per_s = max(checks_per_s, first_checks_per_s(len(websites)))
@@ -191,9 +191,9 @@ def _is_up(view: LoadBalancerView, address: str) -> bool:
     return address in view.healthy and address not in view.down_since
 
 
-def _agrees(own: OwnResult, now: Now) -> bool:
-    """Return whether the built-in agent votes a check up, or is only just ahead of the majority."""
-    return now.mono - own.not_up_since_mono <= CONFIRM_S
+def _agrees(result: ReportedResult, now: Now) -> bool:
+    """Return whether a reporting agent votes a check up, or is only just ahead of the majority."""
+    return now.mono - result.not_up_since_mono <= CONFIRM_S
 
 
 def _is_most(failed_count: int, checked_count: float) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
 from dataclasses import replace
 from unittest import mock
@@ -13,7 +12,6 @@ import trio.testing
 
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.health_sources import HealthSourceManager
-from dnslb.incidents.website_results import OwnResult
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -23,8 +21,6 @@ from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
-from dnslb.sources.prober.result import CheckResult
-from dnslb.sources.prober.scheduling.vote import Vote
 from tests.config.loading import ConfigLoader
 from tests.doubles.operations import ep, make_lb_view, make_status
 
@@ -226,26 +222,3 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
         sources.stop()
     sources.reconfigure(THREE_AGENT_SETTINGS)  # A member may become an agent while it shuts down.
     assert len(probers) == 2
-
-
-async def test_own_result_has_the_last_pass_and_the_time_of_the_down_vote(
-    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monitor = Monitor("http", "192.0.2.1", 80, fall=1)
-    vote = Vote(monitor, checked_at=0.0)
-    prober = FakeProber()
-    prober.histories = mock.Mock(probes={monitor: mock.Mock(vote=vote)})
-    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
-    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
-    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSourceManager(config, Clock(), ONE_AGENT_SETTINGS, *mocks, Counters())
-    assert sources.own_result(monitor) is None
-    async with trio.open_nursery() as nursery:
-        await nursery.start(sources.run)
-        assert sources.own_result(replace(monitor, port=81)) is None
-        assert sources.own_result(monitor) == OwnResult(-math.inf, -math.inf)
-        vote.record_result(CheckResult(True, Reason("other")), began_at=1.0, now=2.0)
-        assert sources.own_result(monitor) == OwnResult(2.0, math.inf)
-        vote.record_result(CheckResult(False, Reason("refused")), began_at=3.0, now=4.0)
-        assert sources.own_result(monitor) == OwnResult(2.0, 4.0)
-        sources.stop()

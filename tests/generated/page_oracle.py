@@ -232,7 +232,14 @@ class PageOracle:
                 open_until=self._open_until(page),
                 may_be_shared=may_be_shared,
             )
-        earlier_pages = [self._open_pages_naming(key) for key in page.named_keys]
+        earlier_pages = [
+            [
+                earlier
+                for earlier in self._open_pages_naming(key)
+                if not self._model.may_fail_alone(key[1].partition("@")[0], earlier.sent_at)
+            ]
+            for key in page.named_keys
+        ]
         self.has_duplicate |= bool(earlier_pages) and all(earlier_pages)
         self._grouping.on_new_page(page, message, earlier_pages)
         self._pages_by_id[message["id"]] = page

@@ -17,7 +17,7 @@ from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ProviderFaul
 from tests.generated.oracle import Oracle, Violation
 from tests.generated.scenario import Provider
 
-RESOLVE_S, DOUBLINGS_MAX, RETURN_WINDOW_S = 60, 3, 600
+RESOLVE_S, DOUBLINGS_MAX, RETURN_WINDOW_S, ALONE_S = 60, 3, 600, 20
 """The limits in the manual."""
 SAMPLE_S = 3
 """How long a state must last for the incidents to have seen it."""
@@ -35,6 +35,7 @@ class _PagedName:
     """When dnslb last certainly knew that it was down."""
     page_id: str = ""
     """The page that it certainly still belongs to, if any."""
+    paged_at: float = NEVER
     returns: int = 0
     returned_at: float = LONG_AGO
     may_recover_at: float = NEVER
@@ -119,7 +120,7 @@ class RecoveryModel:
 
     def _update_name(self, fqdn: str, name: _PagedName) -> None:
         now = self._truth.now()
-        if now > name.may_leave_at - self._slack_s:
+        if now > name.may_leave_at - self._slack_s or self.may_fail_alone(fqdn, name.paged_at):
             name.page_id = ""
         if now > name.may_recover_at + RETURN_WINDOW_S - self._slack_s:
             name.returns = 0
@@ -134,6 +135,17 @@ class RecoveryModel:
             name.down_at = now
             name.may_recover_at = NEVER
             name.has_recovered = False
+
+    def may_fail_alone(self, fqdn: str, paged_at: float) -> bool:
+        """Return whether a name of a page may have recovered, and failed without most others."""
+        recovered = {
+            name
+            for name, up_at in self._may_be_up_at.items()
+            if min(up_at, self.impaired_at_by_name.get(name, LONG_AGO)) >= paged_at - SAMPLE_S
+        }
+        down_s = self._truth.now() - self._may_be_up_at.get(fqdn, LONG_AGO)
+        up_count = sum(not self.is_certainly_down(name) for name in recovered - {fqdn})
+        return fqdn in recovered and down_s >= ALONE_S - self._slack_s and up_count >= 2
 
     def _may_be_up(self, fqdn: str) -> bool:
         """Return whether dnslb may see a name as healthy, or as removed."""
@@ -185,6 +197,7 @@ class RecoveryModel:
             name.returns = 0
         if self._may_be_up_at.get(fqdn, LONG_AGO) < open_until - SAMPLE_S - self._slack_s:
             name.page_id = page_id
+            name.paged_at = now
             name.may_recover_at = NEVER
         elif name.down_at == now:
             del self._paged_names[fqdn]

@@ -8,6 +8,7 @@ from functools import partial
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failover_detector import FailoverDetector
 from dnslb.daemon.notify.failovers import FailoverBatch
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.incidents.incident_log import IncidentLog
 from dnslb.incidents.problems import problems_by_key
 from dnslb.incidents.recovery import STARTUP_GRACE_S
@@ -25,12 +26,10 @@ class NotifyingController:
         sim.vote_all("up")
         sim.wait(70)
         self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
+        self.passes = ReportedPasses()
         self.failover_detector = FailoverDetector()
         self.failover_batch = FailoverBatch(is_for_program=True)
         self.failover_payloads = []
-
-    def get_own_result(self, monitor):
-        """Return None, as on an instance that is not an agent."""
 
     def collect_incidents(self, seconds, should_deliver=True):
         """Return the state and title of each incident's message within ``seconds``."""
@@ -48,7 +47,9 @@ class NotifyingController:
         alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
         status = replace(sim.status, attention=tuple(alerts))
         is_unknown = partial(unresolved_reason, status)
-        results = WebsiteResults(status.loadbalancers, {}, self.get_own_result)
+        results = WebsiteResults(
+            status.loadbalancers, {}, partial(self.passes.result, now_mono=sim.now.mono)
+        )
         self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown, results=results)
         notifications = list(self.log.due_messages(sim.now)) if should_deliver else []
         for notification in notifications:

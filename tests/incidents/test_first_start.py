@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.incidents.incident_log import IncidentLog
 from dnslb.incidents.recovery import STARTUP_GRACE_S
@@ -45,6 +46,7 @@ class FirstStart(NotifyingController):
             self.sim.publish(name, *(a for a in addresses if "." in a))
             self.sim.publish(name, *(a for a in addresses if ":" in a), rtype="AAAA")
         self.sim.start()
+        self.passes = ReportedPasses()
         self.log = IncidentLog((), self.sim.now.advanced_by(-STARTUP_GRACE_S))
 
     def messages_within(self, seconds, responses=RESPONSES):

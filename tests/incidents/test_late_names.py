@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import replace
 
 import pytest
 
 from dnslb.daemon.notify.delivery import build_payload
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.incidents import failing_servers
 from dnslb.incidents.incident_log import IncidentLog
-from dnslb.incidents.website_results import OwnResult, WebsiteResults
+from dnslb.incidents.website_results import WebsiteResults
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
@@ -26,7 +26,7 @@ INTERVAL_S = 320
 MOST_FAIL = f"Most websites that were checked on {A} and {B} since this outage began are failing."
 BAD_GATEWAY = Reason("status", status=502)
 
-with_and_without_agent = pytest.mark.parametrize("is_agent", [True, False])
+with_and_without_passes = pytest.mark.parametrize("report_passes", [True, False])
 with_each_handover = pytest.mark.parametrize("handover", ["stay", "change_leader", "restart"])
 
 
@@ -39,32 +39,23 @@ def website(name, interval_s, addresses=(A, B)):
 class Hoster(NotifyingController):
     """Two servers with 30 websites, each of which is checked only when a test says so.
 
-    Unless the instance ``is_agent``, it knows only the majority's states.
+    Unless the agents ``report_passes``, the instance knows only the majority's states.
     """
 
-    def __init__(self, is_agent=True, interval_s=INTERVAL_S, late_addresses=(A, B)):
+    def __init__(self, report_passes=True, interval_s=INTERVAL_S, late_addresses=(A, B)):
         websites = (website(name, interval_s) for name in NAMES if name != LATE)
         super().__init__(*websites, website(LATE, interval_s, late_addresses))
-        self.is_agent = is_agent
+        self.report_passes = report_passes
         self.votes = dict.fromkeys(NAMES, UP)
-        self.own_results = {}
+        self.unreported_passes = {}
         self.pages = []
         self.check(NAMES, UP, every_s=0)
         self.wait(15)
 
-    def get_own_result(self, monitor):
-        if not self.is_agent:
-            return None
-        if monitor.protocol == "tcp":
-            return OwnResult(self.sim.now.mono, math.inf)
-        return self.own_results.get(monitor.host_header, OwnResult(-math.inf, -math.inf))
-
     def check(self, names, vote, every_s=1):
         for name in names:
-            mono = self.sim.now.mono
-            passed_mono = self.own_results.get(name, (-math.inf,))[0]
-            result = OwnResult(mono, math.inf) if vote == UP else OwnResult(passed_mono, mono)
-            self.own_results[name] = result
+            if vote == UP:
+                self.unreported_passes[name] = self.sim.now.mono
             self.votes[name] = vote
             self.wait(every_s)
 
@@ -82,9 +73,24 @@ class Hoster(NotifyingController):
         monitors, now = self.sim.status.monitors, self.sim.now
         votes = bytes(self.votes.get(monitor.host_header, UP) for monitor in monitors.monitors)
         reasons = {index: BAD_GATEWAY for index, vote in enumerate(votes) if vote == DOWN}
+        # The checks of the ports have no name, and always pass.
+        passes, self.unreported_passes = self.unreported_passes | {None: now.mono}, {}
+        ages_s = {
+            index: now.mono - passes[monitor.host_header]
+            for index, monitor in enumerate(monitors.monitors)
+            if monitor.host_header in passes
+        }
         for agent in self.sim.settings.agents:
             report = Report(agent, monitors, votes, now.mono, now.wall, reasons)
+            if self.report_passes:
+                self.passes.add_report(replace(report, pass_ages_s=ages_s))
             self.sim.feed(ReportArrived(report))
+
+    def report_cut_off_agent(self):
+        """Add a report of an agent that lists passes, but whose checks all fail."""
+        monitors, now = self.sim.status.monitors, self.sim.now
+        votes = bytes([DOWN] * len(monitors))
+        self.passes.add_report(Report("cut", monitors, votes, now.mono, now.wall, pass_ages_s={}))
 
     def fail_database(self):
         self.check(NAMES[:12], DOWN)
@@ -113,16 +119,16 @@ class Hoster(NotifyingController):
         self.sim = ControllerSim(old.settings, records=old.records, state=old.state, now=old.now)
         self.sim.start()
         self.change_leader()
-        self.own_results = {}
-        if self.is_agent:
+        self.passes = ReportedPasses()
+        if self.report_passes:
             self.votes = dict.fromkeys(NAMES, UNKNOWN)
         self.wait(2)
 
 
-@with_and_without_agent
+@with_and_without_passes
 @with_each_handover
-def test_name_that_is_found_minutes_later_joins_the_page(is_agent, handover):
-    hoster = Hoster(is_agent).fail_database()
+def test_name_that_is_found_minutes_later_joins_the_page(report_passes, handover):
+    hoster = Hoster(report_passes).fail_database()
     assert MOST_FAIL in hoster.pages[0]["text"]
     hoster.wait(150)
     getattr(hoster, handover)()
@@ -157,25 +163,28 @@ def test_pass_that_only_the_new_leader_has_seen_counts():
     assert hoster.pages_for(STATIC)
 
 
-@pytest.mark.parametrize("checks", ["not an agent", "cut off", "reliable"])
-def test_name_that_stays_up_for_an_interval_has_passed_unless_own_checks_show_otherwise(checks):
-    hoster = Hoster(is_agent=checks != "not an agent", interval_s=40).fail_database()
+@pytest.mark.parametrize("checks", ["Go agents", "cut off", "reliable"])
+def test_name_that_stays_up_for_an_interval_has_passed_unless_reports_show_otherwise(checks):
+    hoster = Hoster(report_passes=checks == "reliable", interval_s=40).fail_database()
     if checks == "cut off":
-        hoster.own_results[LATE] = OwnResult(-math.inf, hoster.sim.now.mono)
-    hoster.wait(65)
+        hoster.report_cut_off_agent()
+    hoster.wait(55)
+    if checks == "cut off":
+        hoster.report_cut_off_agent()
+    hoster.wait(10)
     assert hoster.pages_for(LATE) is (checks != "reliable")
 
 
 def test_name_that_has_recovered_and_left_the_incident_pages_again():
-    hoster = Hoster(is_agent=False).fail_database()
+    hoster = Hoster(report_passes=False).fail_database()
     hoster.check(NAMES[:1], UP, every_s=90)
     assert hoster.pages_for(NAMES[0])
 
 
-@with_and_without_agent
+@with_and_without_passes
 @pytest.mark.parametrize(("recovered_count", "pages"), [(9, False), (10, True)])
-def test_failure_of_the_servers_ends_when_ten_names_recover(is_agent, recovered_count, pages):
-    hoster = Hoster(is_agent).fail_database()
+def test_failure_of_the_servers_ends_when_ten_names_recover(report_passes, recovered_count, pages):
+    hoster = Hoster(report_passes).fail_database()
     hoster.check(NAMES[12:24], DOWN, every_s=12)
     hoster.check(NAMES[:recovered_count], UP, every_s=0)
     hoster.wait(15)
@@ -203,9 +212,11 @@ def test_page_stops_taking_in_names_when_the_wall_clock_is_set_back():
     assert hoster.pages_for(STATIC)
 
 
-@with_and_without_agent
-def test_page_for_a_minority_of_websites_neither_claims_most_nor_hides_a_later_outage(is_agent):
-    hoster = Hoster(is_agent)
+@with_and_without_passes
+def test_page_for_a_minority_of_websites_neither_claims_most_nor_hides_a_later_outage(
+    report_passes,
+):
+    hoster = Hoster(report_passes)
     for broken, working in zip(NAMES[:10], NAMES[10:20], strict=True):
         hoster.check([broken], DOWN)
         hoster.check([working], UP)
@@ -250,3 +261,63 @@ def test_websites_with_the_default_interval_share_one_check_per_second():
     views = Hoster().sim.status.loadbalancers
     views = {name: replace(view, config=website(name, 10)) for name, view in views.items()}
     assert WebsiteResults(views, {}).interval_s(LATE) == len(NAMES)
+
+
+def after_ended_outage(report_passes=True, *, still_down=0):
+    hoster = Hoster(report_passes)
+    hoster.check(NAMES, DOWN, every_s=0)
+    hoster.wait(30)
+    hoster.check(NAMES[still_down:], UP, every_s=0)
+    hoster.wait(40)
+    assert hoster.page_count == 1
+    return hoster
+
+
+@with_and_without_passes
+@pytest.mark.parametrize("still_down", [0, 8])
+def test_name_that_recovers_and_then_fails_alone_pages_again(report_passes, still_down):
+    hoster = after_ended_outage(report_passes, still_down=still_down)
+    hoster.check([LATE], DOWN, every_s=25)
+    assert [page["title"] for page in hoster.pages[1:]] == [f"outage ({LATE})"]
+    hoster.wait(60)
+    assert len(hoster.log.incidents) == 1 + bool(still_down)
+    assert hoster.page_count == 2
+
+
+@pytest.mark.parametrize("failed_s", [0, 10])
+def test_name_that_fails_alone_pages_again_under_a_new_leader(failed_s):
+    hoster = after_ended_outage()
+    hoster.check([LATE], DOWN, every_s=failed_s)
+    hoster.change_leader()
+    hoster.wait(25)
+    assert [page["title"] for page in hoster.pages[1:]] == [f"outage ({LATE})"]
+
+
+@pytest.mark.parametrize("found_count", [7, len(NAMES)])
+def test_outage_that_flaps_pages_once(found_count):
+    hoster = after_ended_outage()
+    for down_s in (4, 30, 60):
+        hoster.check(NAMES[:7], DOWN, every_s=2)
+        hoster.check(NAMES[7:found_count], DOWN, every_s=0)
+        hoster.wait(down_s)
+        hoster.check(NAMES[1:found_count], UP, every_s=0)
+        hoster.wait(5)
+        hoster.check(NAMES[:1], UP)
+        hoster.wait(20)
+    assert hoster.page_count == 1
+
+
+def test_name_that_flaps_after_an_outage_pages_once_more_at_most():
+    hoster = after_ended_outage()
+    for _ in range(4):
+        hoster.check([LATE], DOWN, every_s=30)
+        hoster.check([LATE], UP, every_s=30)
+    assert hoster.page_count == 2
+
+
+def test_name_that_passes_once_during_an_outage_stays_in_its_page():
+    hoster = Hoster().fail_database()
+    hoster.check(NAMES[:1], UP, every_s=10)
+    hoster.check(NAMES[:1], DOWN, every_s=5)
+    hoster.check(NAMES[1:12], UP, every_s=8)
+    assert hoster.page_count == 1

@@ -21,6 +21,7 @@ from dnslb.daemon.notify.notifier import AlertNotifier
 from dnslb.daemon.notify.receiver_queue import (
     DeliverFn,
 )
+from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.errors import StoreError
 from dnslb.incidents.notification import Notification
 from dnslb.model.state.notifier_state import NotifierState
@@ -117,7 +118,7 @@ class NotifierHarness:
             is_leader=lambda: self.is_leader,
             local_store=local_store,
             keeps_state=lambda: True,
-            get_own_result=lambda monitor: None,
+            passes=ReportedPasses(),
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
             on_change=self._count_change,
