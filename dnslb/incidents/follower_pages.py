@@ -74,7 +74,7 @@ class FollowerPages:
         earlier_pages = self._pages
         self._pages = {}
         for incident in self._incidents.values():
-            if not is_following or incident.id in own_ids or not _is_undelivered_page(incident):
+            if not is_following or incident.id in own_ids or not incident.is_undelivered_page:
                 continue
             copy = _copy_of(incident)
             page = downgrade_if_late(copy, now) if are_warnings_sent else copy
@@ -110,11 +110,6 @@ class FollowerPages:
             self._receipts[key] = _Receipt(message)
         elif key in self._receipts:
             self._receipts[key] = self._receipts[key]._replace(is_resolved=True)
-
-
-def _is_undelivered_page(incident: Incident) -> bool:
-    is_page = incident.severity == "critical"
-    return is_page and bool(incident.unsent) and incident.is_partly_sent is not True
 
 
 def _copy_of(incident: Incident) -> Notification:

@@ -1,7 +1,8 @@
 """Requests a heartbeat URL once a minute, as a dead man's switch for dnslb itself.
 
 Only the leader sends heartbeats, and only after the controller has completed a pass. A process that
-has just recovered from a crash sends none, or a crash loop would look healthy. The monitoring
+has just recovered from a crash sends none, or a crash loop would look healthy. They also stop while
+no receiver accepts a page, since that is the only way left to reach the operator. The monitoring
 service (Healthchecks.io, Uptime Kuma, Cronitor or similar) alerts when they stop. This runs in the
 background and must never delay other work.
 """
@@ -61,6 +62,7 @@ class HeartbeatSender:
         *,
         may_write: Callable[[], bool],
         is_stable: Callable[[], bool],
+        has_undelivered_page: Callable[[], bool],
         request_status: Callable[[], None],
         alerts: Alerts,
         make_call: Callable[[Secret], Awaitable[SendHeartbeatFn]] | None = None,
@@ -69,6 +71,8 @@ class HeartbeatSender:
         self._status = status
         self._may_write = may_write
         self._is_stable = is_stable
+        self._has_undelivered_page = has_undelivered_page
+        self._is_suspended = False
         self._request_status = request_status
         self._alerts = alerts
         self._make_send_fn = make_call or _make_send_fn
@@ -117,6 +121,9 @@ class HeartbeatSender:
         self._led_mono = self._clock.now().mono
         if self._clock.now().mono < self._due_mono or not self._is_stable():
             return
+        self._update_suspension()
+        if self._is_suspended:
+            return
         await self._reread_url()
         if (url := self._url) is None:
             return
@@ -144,6 +151,14 @@ class HeartbeatSender:
         self._raise_failure_alert(
             f"{self._config.heartbeat_description} {failure.reason}", next_step
         )
+
+    def _update_suspension(self) -> None:
+        was_suspended = self._is_suspended
+        self._is_suspended = self._has_undelivered_page()
+        if self._is_suspended and not was_suspended:
+            log.warning("heartbeats are suspended until a receiver accepts the pending page")
+        elif was_suspended and not self._is_suspended:
+            log.info("heartbeats resumed")
 
     async def _reread_url(self) -> None:
         old_config = self._config

@@ -212,3 +212,22 @@ async def test_instance_that_follows_no_leader_sends_no_copy(autojump_clock, obs
             follower.status.set(replace(follower.status.value, **change))
         await trio.sleep(100)
     assert received(follower) == []
+
+
+@pytest.mark.parametrize(
+    ("config", "broken", "is_undelivered"),
+    [(BOTH, ("chat", "pager"), True), (BOTH, ("pager",), False), (None, (), False)],
+    ids=["all-broken", "one-works", "no-receivers"],
+)
+async def test_page_is_undelivered_while_it_lasts_and_no_receiver_has_it(
+    autojump_clock, config, broken, is_undelivered
+):
+    async with running_notifier(FakeStore(), FakeLocalStore(), config=config) as leader:
+        for service in broken:
+            leader.inboxes[service].is_broken = True
+        leader.fire(ALL_DOWN_KEY)
+        await trio.sleep(FIRST_OUTAGE_S + 10)
+        assert leader.notifier.has_undelivered_page() is is_undelivered
+        leader.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(5)
+        assert not leader.notifier.has_undelivered_page()

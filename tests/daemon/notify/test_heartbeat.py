@@ -40,6 +40,7 @@ class HeartbeatHarness:
     def __init__(self) -> None:
         self.is_responsive = self.may_write = True
         self.is_stable = True
+        self.has_undelivered_page = False
         self.failure: DeliveryFailure | None = None
         self.calls: list[tuple[str, float]] = []
         clock = FakeClock()
@@ -51,6 +52,7 @@ class HeartbeatHarness:
             self._status,
             may_write=lambda: self.may_write,
             is_stable=lambda: self.is_stable,
+            has_undelivered_page=lambda: self.has_undelivered_page,
             request_status=self._republish_status,
             alerts=self.alerts,
             make_call=self._make_send_fn,
@@ -102,6 +104,17 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
         assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
         harness.is_responsive = False
         assert await harness.count_calls_during(HOUR_S) == 0
+
+
+async def test_no_heartbeat_is_sent_while_a_page_is_undelivered(
+    autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with running_heartbeat() as harness:
+        harness.has_undelivered_page = True
+        assert await harness.count_calls_during(3 * HEARTBEAT_INTERVAL_S) == 0
+        assert caplog.text.count("heartbeats are suspended") == 1
+        harness.has_undelivered_page = False
+        assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
 
 
 async def test_no_heartbeat_is_sent_until_the_process_is_stable(autojump_clock: MockClock) -> None:
