@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from dnslb.daemon.alerters.endpoint_cert_alerts import CertificateExpiryAlerter
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -61,3 +63,21 @@ def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
     assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.messages_by_subject["/a.pem"]
     certificates.set_client_expiries({})
     assert alerts.messages_by_subject == {}
+
+
+def test_websites_on_one_address_are_named_with_their_own_dates_earliest_first() -> None:
+    days_by_name = {"a.example": 12.5, "b.example": 2.0, "c.example": 12.0}
+    checks = [
+        Monitor("https", address, 443, "/", host_header=name)
+        for name in days_by_name
+        for address in ("192.0.2.1", "192.0.2.2")
+    ]
+    expiries = {i: days_by_name[check.host_header or ""] * DAY_S for i, check in enumerate(checks)}
+    report = Report("a", MonitorList(tuple(checks)), bytes([UP]) * 6, 0.0, 0.0, complete=True)
+    alerts = FakeAlerts()
+    CertificateExpiryAlerter(alerts).add_report(replace(report, cert_expiries=expiries), ["a"])
+    at = "(at 192.0.2.1, 192.0.2.2)"
+    assert list(alerts.messages_by_subject.values()) == [
+        f"the certificate chain of b.example {at} expires on 1970-01-03",
+        f"the certificate chain of c.example {at}, a.example {at} expires on 1970-01-13",
+    ]
