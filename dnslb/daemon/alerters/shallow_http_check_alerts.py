@@ -36,11 +36,22 @@ class ResponseOriginAlerter:
     There is one alert per kind of finding. A restarted agent cannot know that a static file has
     replaced the application, so `response-static` continues for as long as its incident is open and
     the check gets a file, up to `STATIC_FILE_ALERT_S`.
+
+    The warnings advise a drain, so they leave out the checks for which ``is_drained`` is true.
     """
 
-    def __init__(self, alerts: Alerts, wall_clock: Callable[[], float] = wall_s) -> None:
+    def __init__(
+        self,
+        alerts: Alerts,
+        wall_clock: Callable[[], float] = wall_s,
+        is_drained: Callable[[Monitor], bool] = lambda monitor: False,
+    ) -> None:
         self._alerts = alerts
         self._wall_clock = wall_clock
+        self._is_drained = is_drained
+        # The checks that a warning is about, or would be without their drain.
+        self._suspects: set[Monitor] = set()
+        self._drained_suspects: set[Monitor] = set()
         self._has_static_incident = False
         # The checks that `response-static` is about; None if only an earlier process knew them.
         self._became_static: set[Monitor] | None = None
@@ -61,6 +72,7 @@ class ResponseOriginAlerter:
         for name in removed_agents:
             del self._by_agent[name]
         has_changed = new_findings is not old_findings and new_findings != old_findings
+        has_changed |= self._drained_suspects != set(filter(self._is_drained, self._suspects))
         had_static_incident = self._has_static_incident
         self._has_static_incident = any(
             self._wall_clock() - alert.since_wall < STATIC_FILE_ALERT_S
@@ -71,12 +83,17 @@ class ResponseOriginAlerter:
 
     def _update_alerts(self, shallow_checks: _ShallowChecks) -> None:
         still_static = self._track_static_checks(shallow_checks)
+        warned = (monitor for note, monitor in shallow_checks if note in _WARNING_KIND_BY_ORIGIN)
+        self._suspects = still_static.union(warned)
+        self._drained_suspects = set(filter(self._is_drained, self._suspects))
         for note, alert_kind in {**_WARNING_KIND_BY_ORIGIN, **_INFO_KIND_BY_ORIGIN}.items():
             origin_monitors = (monitor for origin, monitor in shallow_checks if origin == note)
             monitors = sorted(origin_monitors, key=describe_check_url)
             is_continued = note == "became-file" and not monitors
             if is_continued:
                 monitors = sorted(still_static, key=describe_check_url)
+            if note in _WARNING_KIND_BY_ORIGIN:
+                monitors = [m for m in monitors if m not in self._drained_suspects]
             if not monitors:
                 self._alerts.clear(alert_kind)
                 continue

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.daemon.alerters.drained_checks import is_check_drained
 from dnslb.daemon.alerters.shallow_http_check_alerts import ResponseOriginAlerter
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -12,6 +13,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, OriginNote
 from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.votes.health import DOWN, UP, Report
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.providers.alert_recorder import AlertRecorder
 
 MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="example.org"),), (0,))
@@ -123,3 +125,28 @@ def test_site_that_was_always_static_does_not_prolong_the_warning() -> None:
         alerter.add_report(Report("a", monitors, bytes([UP, UP]), 0.0, 0.0, origins=origins), ["a"])
         alerts.open_incidents()
     assert STATIC_KEY not in alerts.alerts_by_key
+
+
+@pytest.mark.parametrize("note", ["stale", "became-file"])
+@pytest.mark.parametrize(("command", "ends"), [("drain", True), ("force-up", False)])
+def test_warning_that_advises_a_drain_ends_once_all_names_of_its_check_have_one(
+    note: OriginNote, command: str, ends: bool
+) -> None:
+    names = ("a.example.org", "b.example.org")
+    lbs = [make_balancer(name, "192.0.2.1", "192.0.2.2") for name in names]
+    sim = ControllerSim(settings(*lbs)).start()
+    sim.vote_all("up")
+    alerts = FakeAlerts()
+    alerter = ResponseOriginAlerter(
+        alerts, is_drained=lambda check: is_check_drained(check, sim.settings, sim.status.operator)
+    )
+    report = Report("a", sim.settings.monitors, bytes([UP, UP]), 0.0, 0.0, origins={0: note})
+
+    def warns_after(verb: str, name: str) -> bool:
+        assert sim.command(verb, "192.0.2.1", lb=name).ok
+        alerter.add_report(report, ["a"])
+        return bool(alerts)
+
+    assert warns_after(command, names[0])
+    assert warns_after(command, names[1]) is not ends
+    assert warns_after("clear", names[0])
