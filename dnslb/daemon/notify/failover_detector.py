@@ -270,7 +270,7 @@ def _with_causes(failovers: list[Failover], status: Status) -> list[Failover]:
     failures = [move for failover in failovers for move in failover.moves if move.is_failure]
     cause_by_address: dict[str, Reason | None] = {}
     # Prefer a name whose own check has failed to one in which the address is presumed down.
-    for move in sorted(failures, key=lambda move: not views[move.name].failure):
+    for move in sorted(failures, key=lambda move: not views[move.name].check_errors):
         if move.address not in cause_by_address:
             endpoints = views[move.name].endpoints
             reasons = (e.down_reason for e in endpoints if e.endpoint.address == move.address)

@@ -153,7 +153,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert details(outage_alert.sentence) == (
         f"This affects {LISTED_NAMES} and 6 other names; withdrawals in lb6.example.org, "
         "lb7.example.org and lb8.example.org are held for approval (withdrawal limit exceeded)"
-        ". Last check of 192.0.6.0: connection refused"
+        ". Last check of 192.0.6.2: connection refused"
     )
     assert f" run dnslbctl approve {' '.join(held_ids)}, " in outage_alert.next
     assert [alert for alert in sim.status.attention if alert.part_of is None] == [outage_alert]

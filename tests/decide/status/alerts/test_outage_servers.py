@@ -7,7 +7,7 @@ import pytest
 from dnslb.api.text import first_sentence
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import PRESUMED_DOWN
-from tests.decide.controller_sim import ControllerSim, make_balancer
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import PRIMARY, STANDBY, healthy_sim, settings_of
 from tests.decide.overrides import harness
 from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
@@ -144,3 +144,18 @@ def test_one_address_in_many_names_is_singular(minimums: tuple[int, ...], text: 
     )
     (alert,) = outages(harness.settle(harness.start(*lbs), FIRST))
     assert f"; the failed address {text}." in alert.sentence
+
+
+@pytest.mark.parametrize("name_count", [1, 6])
+@pytest.mark.parametrize("order", [1, -1])
+def test_outage_quotes_the_failure_that_has_caused_it(name_count: int, order: int) -> None:
+    first, last = ("192.0.2.1", "192.0.2.2")[::order]
+    lbs = [make_balancer(f"s{n}.example.org", *sorted((first, last))) for n in range(name_count)]
+    sim = ControllerSim(settings(*lbs)).start()
+    sim.vote_all("up")
+    for address in (first, last):
+        sim.wait(70)
+        sim.vote_all({address: "down"})
+    sim.wait(2)
+    (page,) = (a for a in sim.status.attention if a.kind == "outage" and " down" in a.sentence)
+    assert f"Last check of {last}: " in page.sentence
