@@ -50,8 +50,8 @@ class ActiveSettings:
     def change_voters(self, voters: tuple[str, ...]) -> None:
         self._voters = voters
         agents = self._configured_agents or voters
-        if agents != self.current.agents:
-            self._apply(replace(self.current, agents=agents))
+        if (agents, voters) != (self.current.agents, self.current.instances):
+            self._apply(replace(self.current, agents=agents, instances=voters))
 
     def apply_naming(self, naming: HolderMap) -> None:
         """Apply the stored ``naming``, which says which provider's names are written without an

@@ -23,7 +23,7 @@ def describe_unable_agents(votes: VoteTally, index: int, check_text: str = "this
         name_list = join_words(names) if len(names) <= _AGENTS_SHOWN_MAX else _join_agents(names)
         return f"the configurations of {name_list} do not have {check_text}"
     names = votes.details.unable_agents(index)
-    if not names or 2 * len(names) < votes.agent_count:
+    if not names or 2 * len(names) < votes.voter_count(index):
         return ""
     noun = "agent" if len(names) == 1 else "agents"
     return f"{noun} {_join_agents(names)} (Go healthagent) cannot run {check_text}"

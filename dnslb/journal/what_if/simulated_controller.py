@@ -122,6 +122,7 @@ class Simulation:
             providers=tuple(map(_sim_provider, base.providers)) or (ProviderSettings("simulated"),),
             owner_id=base.owner_id,
             agents=trial_settings.agents or base.agents,
+            instances=base.instances,
             local_agent=None,
             # Disable periodic zone reads. The only external edits come from `repeat_external_edit`,
             # which triggers its own read.

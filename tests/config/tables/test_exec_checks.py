@@ -65,12 +65,22 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: ConfigLoader) -> Non
     for message in (
         "'/none/check' cannot be run: no such file",
         "'/etc/passwd' cannot be run: permission denied",
-        "endpoints with exec checks will not fail over: their health will stay unknown",
     ):
         assert any(message in line for line in warnings), warnings
     assert not any(
         "exec" in line for line in loader.warnings(lb_toml('"exec://192.0.2.1/bin/true"'))
     )
+
+
+@pytest.mark.parametrize("first_agent", ["one", "c"])
+def test_exec_check_is_a_warning_only_if_the_instance_is_no_agent(
+    loader: ConfigLoader, first_agent: str
+) -> None:
+    argv = [*MINIMAL_ARGV, "-agent", first_agent, "-agent", "a", "-agent", "b"]
+    toml = lb_toml('"exec://192.0.2.1/bin/true"')
+    warnings = "".join(loader.warnings(toml, argv=argv))
+    assert ("no agent runs the exec checks" in warnings) == (first_agent != "one")
+    assert loader.load(toml, argv=argv).to_settings().instances == ("one",)
 
 
 @pytest.mark.parametrize("port", ["", ":25"])
