@@ -92,7 +92,7 @@ def test_the_readme_the_index_or_the_architecture_links_to_every_page() -> None:
     ] == []
 
 
-def test_http_urls_in_examples_come_with_a_host_header() -> None:
+def test_http_urls_in_examples_send_a_host_name() -> None:
     """Without one, a web server answers the check with its default website."""
     examples = [(ROOT / "dnslb/config/sample.toml").read_text()]
     for document in DOCUMENTS:
@@ -101,5 +101,9 @@ def test_http_urls_in_examples_come_with_a_host_header() -> None:
     tables = [lb if isinstance(lb, dict) else {"endpoints": lb} for lb in lbs]
     http_tables = [table for table in tables if re.search("https?://", str(table.get("endpoints")))]
     assert len(http_tables) > 10
-    # The check of a CNAME target sends the name by itself.
-    assert [t for t in http_tables if "host-header" not in t and t.get("record") != "CNAME"] == []
+    # The check of a CNAME target sends the name by itself, and so does a URL like this one.
+    named_url = re.compile(r"https?://([\d.]+|\{\w+\})/")
+    unnamed = [
+        t for t in http_tables if re.search("https?://", named_url.sub("", str(t["endpoints"])))
+    ]
+    assert [t for t in unnamed if "host-header" not in t and t.get("record") != "CNAME"] == []

@@ -37,6 +37,7 @@ BASE_MONITOR_BY_FIELD = {
     "Monitor.password": replace(TCP_MONITOR, service="redis"),
     "Monitor.user": replace(TCP_MONITOR, service="redis", password=SourcedValue("", "secret")),
     "Monitor.dead_codes": EXEC_MONITOR,
+    "Monitor.has_default_host": replace(HTTP_MONITOR, path="/", host_header="www.example.org"),
     **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP_MONITOR),
 }
 """The monitor to change for each field that HTTP checks do not have."""
@@ -62,6 +63,7 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
     "Monitor.greeting_s": 10.0,
     "Monitor.kind": "website",
     "Monitor.has_own_expect": True,
+    "Monitor.has_default_host": True,
     "Monitor.send": "version\r\n",
     "Monitor.expect_text": "VERSION",
     "Monitor.proxy_protocol": "v2",
@@ -130,6 +132,7 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
         "Monitor.service": "the scheme of the endpoint's URL",
         "Monitor.kind": "derived: the endpoint is a bare address or a URL",
         "Monitor.has_own_expect": "derived: a bare address has expect",
+        "Monitor.has_default_host": "derived: host-header is not set",
         "Monitor.greeting_s": "derived: an SMTP check",
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",

@@ -135,7 +135,7 @@ def _describe_options(monitor: Monitor, host: str) -> str:
     notes = list(_criteria(monitor))
     if monitor.protocol in HTTP_PROTOCOLS:
         header = "the name" if monitor.host_header == host else monitor.host_header
-        notes.insert(0, f"Host: {header}" if header else "no host-header")
+        notes.insert(0, f"Host: {header}" if header else "no host name")
     return f" ({', '.join(notes)})" if notes else ""
 
 

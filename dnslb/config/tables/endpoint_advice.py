@@ -187,6 +187,8 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
     if scheme not in HTTP_PORTS:
         return f'{advice} "{url}"'
     path = check_path or _matching_text(_PATH_RE, table.get("path")) or "/"
+    if port in ("", *map(str, HTTP_PORTS.values())):
+        return f'{advice} "{url}{path}"'
     return f'{advice} "{url}{path}", and set host-header to the website\'s name'
 
 

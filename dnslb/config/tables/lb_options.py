@@ -259,6 +259,9 @@ class OptionReader:
         if flag is RequestKeys.ca and raw_value == "":
             options.values[flag] = None  # The system's CAs, even if the file has a default.
             return
+        if flag is HttpCheckKeys.host_header and raw_value == "":
+            options.values[flag] = ""  # No default host.
+            return
         if flag is HttpCheckKeys.expect and (error := describe_mistyped_expect(raw_value)):
             raise InvalidValue(error)
         reader = ValueReader(flag.kind, origin, self.problems, self.environ)

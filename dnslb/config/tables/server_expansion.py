@@ -1,7 +1,7 @@
 """Replaces the servers and groups in a load balancer's lists with their unparsed endpoints.
 
 The result is what the operator would have written without ``[servers]``, so converting a file
-changes no check id, record or drain.
+changes no record or drain. Only a URL in ``[servers]`` differs: all names share that check.
 """
 
 from __future__ import annotations
@@ -57,6 +57,8 @@ class _Item(NamedTuple):
     origin: Origin
     position: int
     server: str = ""
+    has_servers_check: bool = False
+    """Whether ``[servers]`` supplies the check, and not only the address."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,13 @@ class _ExpandedOrigin:
             return self.parent.where(*subpath)
         item = self.items[subpath[0]]
         return item.origin.where(item.position)
+
+
+def is_servers_check(list_origin: Origin, position: int) -> bool:
+    """Return whether ``[servers]`` supplies the check of an item from `expand_endpoints`."""
+    return (
+        isinstance(list_origin, _ExpandedOrigin) and list_origin.items[position].has_servers_check
+    )
 
 
 @dataclass
@@ -161,11 +170,16 @@ class ServerExpander:
         """Return the endpoints of one reference, or raise `InvalidValue`."""
         entries = self._resolve(reference, origin)
         if not (reference.family or reference.url or reference.keys):
-            return [_Item(e.value, e.origin, e.position, e.server) for e in entries]
+            return [
+                _Item(e.value, e.origin, e.position, e.server, has_servers_check=True)
+                for e in entries
+            ]
         _validate(reference, entries)
         # A server's checks of one address become equal once a URL replaces them.
         distinct_items = {
-            repr(sorted(table.items())): _Item(table, origin, position, entry.server)
+            repr(sorted(table.items())): _Item(
+                table, origin, position, entry.server, has_servers_check=not reference.url
+            )
             for entry in entries
             for table in _derive_tables(reference, entry)
         }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
@@ -67,6 +68,23 @@ def read_steer_tables(
             problems.warn_once(origin.where(key), warning)
         steered_by_name[name] = steered
     return tuple(steered_by_name.values())
+
+
+def steered_name_by_pool(tables: object) -> dict[str, str]:
+    """Return the first name that steers to each pool.
+
+    Errors are left to `read_steer_tables`. A table with one still names its pools, so that their
+    checks stay the same.
+    """
+    name_by_pool: dict[str, str] = {}
+    for key, table in tables.items() if isinstance(tables, dict) else ():
+        items = table.get("pools") if isinstance(table, dict) else None
+        for item in items if isinstance(items, list) else ():
+            pool = item.get("name") if isinstance(item, dict) else item
+            if isinstance(pool, str):
+                with contextlib.suppress(InvalidValue):
+                    name_by_pool.setdefault(to_name(pool), to_name(key))
+    return name_by_pool
 
 
 def _read_pools(table: object) -> tuple[Pool, ...]:

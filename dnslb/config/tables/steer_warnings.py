@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dnslb.api.text import join_limited
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.grouping import group_pairs
-from dnslb.model.names import plain_name
 from dnslb.model.steering import FAMILY_BY_RTYPE, SteeredName
 
 _COUNTRY_CODES = """
@@ -38,7 +37,6 @@ def find_warnings(
     if steered.pools and steered.name in lbs_by_name:
         yield f"{steered.name} is not steered or watched while it also has an [lb] table"
     lbs = [lb for pool in steered.used_pools if not (lb := lbs_by_name[pool.name]).fault]
-    yield from _check_host_headers(steered, lbs)
     # A sole pool has all servers, like any other load balancer.
     if len(steered.pools) > 1:
         yield from _check_failover(lbs)
@@ -56,18 +54,6 @@ def find_warnings(
 
 def _countries(steered: SteeredName) -> set[str]:
     return {clients.value for clients in steered.all_clients if clients.kind == "country"}
-
-
-def _check_host_headers(steered: SteeredName, lbs: Sequence[LoadBalancer]) -> Iterator[str]:
-    client_host = steered.name.replace("*", "www")
-    for lb in lbs:
-        headers = (endpoint.monitor.host_header or "" for endpoint in lb.configured_endpoints)
-        if any(header.partition(":")[0] == plain_name(lb.name) for header in headers):
-            yield (
-                f"the checks of the pool {lb.name} request the pool's own name, so a server's "
-                f"default website can pass them while {steered.name} fails; add host-header = "
-                f'"{client_host}" to [lb."{plain_name(lb.name)}"]'
-            )
 
 
 def _check_failover(lbs: Sequence[LoadBalancer]) -> Iterator[str]:

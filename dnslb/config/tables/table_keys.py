@@ -212,7 +212,9 @@ class HttpCheckKeys:
     host_header = LbKey(
         "host-header",
         HOST_HEADER,
-        "the HTTP Host header of the check, also sent as the TLS server name (SNI)",
+        "the HTTP Host header of the check, also sent as the TLS server name (SNI). With "
+        '`""`, a URL with an address sends no name',
+        "[usually the name](../guides/health-checks.md#the-host-name)",
         cname=Cname.APPLIES,
     )
     expect = LbKey(
@@ -278,7 +280,7 @@ class RequestKeys:
         "server-name",
         HOST,
         "the name that the TLS certificate must be valid for",
-        "`host-header`, otherwise the address",
+        "the Host header, otherwise the address",
         cname=Cname.APPLIES,
     )
 

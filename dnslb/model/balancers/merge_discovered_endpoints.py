@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
+from dnslb.model.balancers.default_host import is_website_url, without_default_host
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
@@ -174,15 +175,15 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
         target = target._replace(protocol=monitor.protocol, path=monitor.path)
     protocol = target.protocol or monitor.protocol
     port = target.port or monitor.port
-    host_header = monitor.host_header
-    if host_header is None and target.name and protocol in HTTP_PROTOCOLS:
-        omits_port = port == HTTP_PORTS[protocol]
-        host_header = target.name if omits_port else f"{target.name}:{port}"
-    host = target.host
     path = target.path or monitor.path
-    monitor = replace(
-        monitor, protocol=protocol, host=host, port=port, path=path, host_header=host_header
-    )
+    monitor = replace(monitor, protocol=protocol, host=target.host, port=port, path=path)
+    if target.name or not is_website_url(monitor):
+        monitor = without_default_host(monitor)
+    if monitor.host_header is None and target.name and protocol in HTTP_PROTOCOLS:
+        omits_port = port == HTTP_PORTS[protocol]
+        monitor = replace(
+            monitor, host_header=target.name if omits_port else f"{target.name}:{port}"
+        )
     address = target.address or (target.host if base.address == ANY_ADDRESS else base.address)
     priority = target.priority or base.priority
     site = target.site or base.site

@@ -83,6 +83,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
     fall: int = 2
     hold: bool | None = None
     host_header: str | None = None
+    has_default_host: bool = False
     expect: tuple[int, ...] = (200, 299)
     has_own_expect: bool = False
     http: WireHttp | None = None
@@ -111,6 +112,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             fall=monitor.fall,
             hold=None if monitor.hold == monitor.persistent_by_default else monitor.hold,
             host_header=monitor.host_header,
+            has_default_host=monitor.has_default_host,
             expect=monitor.expect,
             has_own_expect=monitor.has_own_expect,
             http=None if monitor.http is None else WireHttp.of(monitor.http, index_by_ca),
@@ -137,6 +139,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             fall=self.fall,
             hold=self.hold,
             host_header=self.host_header,
+            has_default_host=self.has_default_host,
             expect=self.expect,
             has_own_expect=self.has_own_expect,
             http=None if self.http is None else self.http.to_options(cas),

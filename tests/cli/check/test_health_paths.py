@@ -68,14 +68,6 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
     assert failure.sentence.partition("; ")[2] == advice
 
 
-def test_path_is_also_advised_on_the_default_port(run_check: RunCheck) -> None:
-    def get_failure_reason(monitor: Monitor) -> Reason | None:
-        return None if monitor.host_header else Reason("certificate", "it is for another address")
-
-    (failure,) = run_check('endpoints = ["https://127.0.0.1/health"]', get_failure_reason)
-    assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST_HEADER_ADVICE}')
-
-
 def test_options_request_is_tried_over_the_detected_protocol(run_check: RunCheck) -> None:
     def get_failure_reason(monitor: Monitor) -> Reason | None:
         if monitor.protocol == "https":

@@ -52,7 +52,7 @@ def lines_for(directory: Path, text: str) -> list[str]:
         ),
         (
             'endpoints = ["http://{web2}"]',
-            "check http://SERVER:80/healthz (no host-header); active web2; no standby",
+            "check http://SERVER:80/healthz (no host name); active web2; no standby",
         ),
         (
             'endpoints = ["tcp://{web2}:1", { monitor = "tcp://{web2}:2", priority = 1 }]',

@@ -86,7 +86,7 @@ def test_plan_shows_what_the_name_would_lose_and_the_warnings_about_its_pools(aw
     output = capsys.readouterr().out
     assert "would no longer get: 2001:db8::1\n" in output
     assert "would no longer use: the Route 53 health check h1\n" in output
-    assert f'add host-header = "{WWW}" to [lb."{FRA}"]' in output
+    assert f"the pool {FRA} has no standby" in output
 
 
 @pytest.mark.slow

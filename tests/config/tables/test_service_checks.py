@@ -203,7 +203,7 @@ REDIS_LOGIN_TOML = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "
     ("toml", "digest"),
     [
         (REDIS_LOGIN_TOML, "71f8a70b56127caa"),
-        ('endpoints-from = "/a.json"\nrole = "primary"', "e6d0191206204fc7"),
+        ('endpoints-from = "/a.json"\nrole = "primary"\nhost-header = ""', "e6d0191206204fc7"),
         (
             (
                 'endpoints-from = "srv://_redis._tcp.example.org"\nrole = "replica"\n'

@@ -113,22 +113,6 @@ def test_standby_needs_the_families_of_the_other_pools(loader: ConfigLoader) -> 
 
 
 @pytest.mark.parametrize(
-    "settings",
-    [
-        'endpoints = ["192.0.2.1", "2001:db8::1"]',
-        'record = "CNAME"\nendpoints = ["https://a.example.net:8443"]',
-    ],
-)
-def test_pool_that_checks_its_own_name_needs_a_host_header(
-    loader: ConfigLoader, settings: str
-) -> None:
-    text = f'{HEADER}pools = ["a.example.org"]\n[lb."a.example.org"]\n{settings}\n'
-    line = 'host-header = "www.example.org"'
-    assert sum(f'add {line} to [lb."a.example.org"]' in w for w in loader.warnings(text)) == 1
-    assert loader.load(text + line).steered_names[0].warnings == ()
-
-
-@pytest.mark.parametrize(
     ("provider", "items", "warning"),
     [
         (POWERDNS, ["country:EN", "country:DE", "country:XK"], "unknown country code EN in"),

@@ -66,9 +66,9 @@ def test_error_shows_a_correction_that_works(
     [
         (
             'check = "https://www.example.org/healthz"',
-            '"https://{web}/healthz", and set host-header',
+            'such as "https://{web}/healthz"',
         ),
-        ('check = "http://192.0.2.1/healthz"', '"http://{web}/healthz", and set host-header'),
+        ('check = "http://192.0.2.1:81/healthz"', '"http://{web}:81/healthz", and set host-header'),
         ('health = "/healthz"', 'set path = "/healthz" in the load balancer\'s table'),
         ('path = "/healthz"', "as the default for all names, above the first table"),
     ],

@@ -12,6 +12,7 @@ import importlib
 import json
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -124,12 +125,19 @@ def change_ids(release: str) -> dict[str, str]:
     return ids
 
 
-def compute_digests(release: str) -> dict[str, object]:
-    """Return the digests of everything that this release supports."""
+@contextlib.contextmanager
+def example_directory() -> Iterator[None]:
+    """Work in a directory with the files that the configurations refer to."""
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
         Path("ca.pem").write_text((DIGESTS_DIR / "ca.pem").read_text())
         Path("tsig.key").touch(0o600)
         Path("tsig.key").write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
+        yield
+
+
+def compute_digests(release: str) -> dict[str, object]:
+    """Return the digests of everything that this release supports."""
+    with example_directory():
         paths = [
             path for path in sorted(DIGESTS_DIR.glob("*.toml")) if is_at_least(release, path.stem)
         ]

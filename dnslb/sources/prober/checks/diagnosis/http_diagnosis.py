@@ -17,6 +17,7 @@ import trio
 from dnslb.advice.check_failures import cause_advice
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.auto_checks import is_website_check
+from dnslb.model.balancers.default_host import without_default_host
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
@@ -136,6 +137,8 @@ def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
     if monitor.http is not None and monitor.http.method == "POST":
         return
     hosts = [monitor.host_header, *[name for name in names if _is_hostname(name)][:1]]
+    if monitor.has_default_host:
+        hosts = [monitor.host_header, None]
     paths = [monitor.path, *(["/"] if monitor.path in ("", DEFAULT_PATH) else [])]
     protocols = [monitor.protocol]
     if monitor.protocol == "http":
@@ -146,10 +149,11 @@ def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
     for protocol in protocols:
         for path in paths:
             for host in dict.fromkeys(hosts):
-                variant = replace(monitor, protocol=protocol, path=path, host_header=host)
+                base = monitor if host == monitor.host_header else without_default_host(monitor)
+                variant = replace(base, protocol=protocol, path=path, host_header=host)
                 settings = [] if variant.url == monitor.url else [variant.url]
                 if host != monitor.host_header:
-                    settings.append(f'host-header = "{host}"')
+                    settings.append(f'host-header = "{host or ""}"')
                 if settings:
                     yield variant, settings
 

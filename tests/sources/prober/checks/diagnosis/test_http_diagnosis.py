@@ -254,3 +254,15 @@ async def test_http2_server_is_named_as_the_cause() -> None:
         )
     assert "speaks only HTTP/2" in str(diagnosis)
     assert str(diagnosis).endswith("or an exec check")
+
+
+async def test_advice_for_a_url_of_the_default_website_is_an_empty_host_header() -> None:
+    not_found = http_response("404 Not Found")
+    handler = make_handler(lambda _, host: not_found if host == "www.example.org" else OK_RESPONSE)
+    async with endpoints.run_endpoint(handler) as port:
+        monitor = Monitor(
+            "http", "127.0.0.1", port, "/", host_header="www.example.org", has_default_host=True
+        )
+        assert (
+            await check_and_diagnose(monitor) == 'HTTP 404; the check passes with host-header = ""'
+        )

@@ -233,3 +233,33 @@ async def test_expiring_intermediate_is_recorded_only_if_it_is_in_the_verified_c
     expiries = list(trust_store.expiries.values())
     trust_store.retain_expiries(())
     assert expiries == [int(not_after.timestamp())] * is_issuer
+
+
+@pytest.mark.parametrize(
+    ("certificate", "message"),
+    [
+        (TRUSTED_CA.issue_cert("www.example.org"), "success"),
+        (TRUSTED_CA.issue_cert("*.example.org"), "success"),
+        (TRUSTED_CA.issue_cert("other.example.org", "127.0.0.1"), "success"),
+        (TRUSTED_CA.issue_cert("127.0.0.2", common_name="WWW.example.org"), "success"),
+        (TRUSTED_CA.issue_cert("a.example", common_name="www.example.org"), "another host name"),
+        (TRUSTED_CA.issue_cert("*.www.example.org", "example.org", "::1"), "another host name"),
+        (UNTRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"), "unknown CA"),
+    ],
+)
+async def test_default_host_accepts_a_certificate_for_the_name_or_the_address(
+    trust_store: TrustStore, certificate: trustme.LeafCert, message: str
+) -> None:
+    ssl_context = endpoints.make_server_tls_context(certificate)
+    server_names: list[str | None] = []
+    ssl_context.sni_callback = lambda _, name, __: server_names.append(name)
+    requests: list[bytes] = []
+    serve = endpoints.make_responder(OK_RESPONSE, requests=requests)
+    async with endpoints.run_endpoint(serve, ssl_context) as port:
+        monitor = Monitor(
+            "https", "127.0.0.1", port, host_header="www.example.org", has_default_host=True
+        )
+        result = await http.check(monitor, trust_store)
+    assert message in result.message
+    assert server_names == ["www.example.org"]
+    assert len(requests) == (message == "success")

@@ -1,0 +1,142 @@
+"""Which checks send the load balancer's name, or the steered name, without ``host-header``."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.balancers.default_host import HOSTS_PER_URL_MAX
+from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.votes.health import UP
+from dnslb.sources.receiver.codec import WireMonitors
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
+
+WWW = "www.example.org"
+LB = f'[lb."{WWW}"]\n'
+URL = "http://192.0.2.1/ready"
+SERVERS = f'[servers.web]\nweb1 = ["{URL}"]\n'
+POOL = f'[steer."{WWW}"]\npools = ["a.example.org"]\n[lb."a.example.org"]\n'
+
+
+def hosts(loader: ConfigLoader, toml: str | None, *flags: str) -> list[str | None]:
+    lbs = loader.load(toml, (*MINIMAL_ARGV, *flags)).loadbalancers
+    templates = (template for lb in lbs for source in lb.sources for template in source.patterns)
+    endpoints = (*(endpoint for lb in lbs for endpoint in lb.written_endpoints), *templates)
+    return [endpoint.monitor.host_header for endpoint in endpoints]
+
+
+@pytest.mark.parametrize(
+    ("url", "host"),
+    [
+        ("http://192.0.2.1/", WWW),
+        ("http://192.0.2.1:80/healthz", WWW),
+        ("https://[2001:db8::1]/ready", WWW),
+        ("http://192.0.2.1:80", None),
+        ("http://192.0.2.1:8080/ready", None),
+        ("http://web.example.net/ready", None),
+        ("tls://192.0.2.1:443", None),
+    ],
+)
+def test_url_with_an_address_a_web_port_and_a_path_sends_the_name(
+    loader: ConfigLoader, url: str, host: str | None
+) -> None:
+    assert hosts(loader, f'{LB}endpoints = ["{url}"]') == [host]
+
+
+def test_wildcard_sends_a_name_that_it_covers(loader: ConfigLoader) -> None:
+    assert hosts(loader, f'[lb]\n"*.example.org" = ["{URL}"]') == [WWW]
+
+
+def test_host_header_replaces_the_name(loader: ConfigLoader) -> None:
+    (lb,) = loader.load(f'{LB}endpoints = ["{URL}"]\nhost-header = "x.example"').loadbalancers
+    monitor = lb.endpoints[0].monitor
+    assert (monitor.host_header, monitor.has_default_host) == ("x.example", False)
+
+
+def test_empty_host_header_affects_only_urls(loader: ConfigLoader) -> None:
+    assert hosts(loader, f'{LB}endpoints = ["192.0.2.1", "{URL}"]\nhost-header = ""') == [WWW, None]
+
+
+@pytest.mark.parametrize(
+    ("entry", "host"),
+    [
+        ('"web"', None),
+        ('"web1.ipv4"', None),
+        ('{ address = "web1", priority = 1 }', None),
+        ('"http://{web}/health"', WWW),
+    ],
+)
+def test_check_of_a_server_sends_no_name(
+    loader: ConfigLoader, entry: str, host: str | None
+) -> None:
+    assert hosts(loader, f"{SERVERS}{LB}endpoints = [{entry}]") == [host]
+
+
+def test_url_that_a_server_already_has_is_listed_twice(loader: ConfigLoader) -> None:
+    entry = '{ monitor = "http://192.0.2.1:80/ready", priority = 1 }'
+    (problem,) = loader.problems(f'{SERVERS}{LB}endpoints = ["web", {entry}]')
+    assert problem.endswith("http://192.0.2.1:80/ready is listed twice")
+
+
+def test_go_formats_send_no_name(loader: ConfigLoader) -> None:
+    assert hosts(loader, None, "--lb", f"{WWW}={URL}") == [None]
+    etcd_flags = ("--etcd", "http://127.0.0.1:2379", "--agent", "one")
+    assert hosts(loader, f'{LB}endpoints = ["{URL}"]', *etcd_flags) == [None]
+
+
+def test_go_agents_keep_checking_healthz(loader: ConfigLoader) -> None:
+    toml = "[lb]\n" + "".join(f'"{n}.example.org" = ["http://192.0.2.1/healthz"]\n' for n in "ab")
+    wire = WireMonitors(MonitorList.of(loader.load(toml).loadbalancers))
+    assert wire.legacy_body.count(b'"http://192.0.2.1:80"') == 2
+    status = b'{"IP": "192.0.2.1", "Port": 80, "Healthy": true}'
+    matched = wire.match(b"[%b,%b]" % (status, status), is_rich=False, trust_position=False)
+    assert list(matched.votes) == [UP, UP]
+
+
+@pytest.mark.parametrize("value", [f'["{URL}"]', '{ endpoints-from = "/etc/targets.json" }'])
+def test_url_of_many_names_stays_one_check(loader: ConfigLoader, value: str) -> None:
+    def distinct_hosts(count: int) -> set[str | None]:
+        names = "".join(f'"s{n}.example.org" = {value}\n' for n in range(count))
+        return set(hosts(loader, f'[lb]\n"{WWW}" = ["http://192.0.2.1/own"]\n{names}'))
+
+    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX)
+    assert distinct_hosts(HOSTS_PER_URL_MAX + 1) == {WWW, None}
+
+
+@pytest.mark.parametrize(
+    ("target", "host"),
+    [
+        (Target("192.0.2.1", 443, "https", "/"), WWW),
+        (Target("192.0.2.1", 8080, "http", "/"), None),
+        (Target("192.0.2.1", 80, "http"), None),
+        (Target("192.0.2.1", 80), None),
+        (Target("192.0.2.1", 80, "http", "/", "web.example.net"), "web.example.net"),
+    ],
+)
+def test_url_in_a_targets_file_follows_the_same_rule(
+    loader: ConfigLoader, target: Target, host: str | None
+) -> None:
+    lbs = loader.load(f'{LB}endpoints-from = "/etc/targets.json"').loadbalancers
+    (lb,) = with_discovered_endpoints(lbs, {"/etc/targets.json": (target,)})
+    monitor = lb.endpoints[0].monitor
+    assert (monitor.host_header, monitor.has_default_host) == (host, host == WWW)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        'endpoints = ["192.0.2.1"]',
+        f'endpoints = ["{URL}"]',
+        'record = "CNAME"\nendpoints = ["https://a.example.net/"]',
+    ],
+)
+def test_pool_requests_the_steered_name(loader: ConfigLoader, settings: str) -> None:
+    assert hosts(loader, POOL + settings) == [WWW]
+    assert loader.load(POOL + settings).steered_names[0].warnings == ()
+    assert hosts(loader, f'{POOL}{settings}\nhost-header = "x.example"') == ["x.example"]
+
+
+def test_tls_check_of_a_cname_pool_verifies_the_steered_name(loader: ConfigLoader) -> None:
+    toml = f'{POOL}record = "CNAME"\nendpoints = ["tls://a.example.net:993"]'
+    (lb,) = loader.load(toml).loadbalancers
+    assert lb.endpoints[0].monitor.http.server_name == WWW
