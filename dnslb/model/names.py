@@ -158,3 +158,8 @@ def is_ip_address(text: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def is_www_twin(first: str, second: str) -> bool:
+    """Return whether two host names differ only in a leading ``www``."""
+    return first == f"www.{second}" or second == f"www.{first}"

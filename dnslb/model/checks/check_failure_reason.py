@@ -95,7 +95,7 @@ class Reason(NamedTuple):
     status: int = 0
     """The HTTP status code, for ``status`` and ``external-redirect``."""
     leads_to: str = ""
-    """The scheme and authority that an ``external-redirect`` points to."""
+    """The scheme and authority that an ``external-redirect`` points to; see `is_at_www_twin`."""
     redirected_to: str = ""
     """The URL of the request that failed, if the check followed a redirect to it."""
     cause: FailureCause | None = None
@@ -104,6 +104,14 @@ class Reason(NamedTuple):
     def is_notice(self) -> bool:
         """Whether this reason accompanies a successful check, rather than explaining a failure."""
         return self.kind in ("warning", "connect-only", "login-refused", "service-error")
+
+    @property
+    def is_at_www_twin(self) -> bool:
+        """Whether the check has failed at ``leads_to``, which adds or removes ``www``.
+
+        That website may be hosted elsewhere, although the check has tried it on the same server.
+        """
+        return bool(self.leads_to) and self.kind != "external-redirect"
 
     @property
     def may_be_rate_limit(self) -> bool:

@@ -42,7 +42,7 @@ class Progress:
     """The partial result of a running check."""
 
     failure: CheckResult | None = None
-    """The result to report in place of a timeout, if the server has sent a wrong response."""
+    """The result to report in place of a plain timeout, such as for a wrong response."""
 
 
 class RunningCheck(Protocol):

@@ -108,7 +108,7 @@ async def explain(
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(variant, trust, names, pace=pace)).healthy:
                     return f"{path_note}; the check passes with {' and '.join(settings)}"
-    if not has_passed and (fix := _CERTIFICATE_FIXES.get(reason)):
+    if not has_passed and (fix := _likely_fix(reason)):
         return f"; {fix}"
     if reason == NOT_HTTP_RESULT.reason:
         return f"; to check only the port, use tcp://{monitor.host_port}"
@@ -125,6 +125,12 @@ async def explain(
         return f'{path_note}, body "{body_text}"'
     source_note = "" if monitor.path else f" from the default path {DEFAULT_PATH}"
     return f'; received "{body_text}"{source_note}'
+
+
+def _likely_fix(reason: Reason) -> str | None:
+    if reason.is_at_www_twin:
+        return f"if {reason.leads_to} is hosted elsewhere, set expect = [200, 399]"
+    return _CERTIFICATE_FIXES.get(reason)
 
 
 def _has_auth_header(monitor: Monitor) -> bool:

@@ -28,11 +28,11 @@ server {
   }
   location = /loop { add_header Set-Cookie "seen=1"; return 302 /loop; }
   location = /latin.html { charset iso-8859-1; gzip_static always; }
-  location = /www { return 200; }
+  location = /shop { return 200; }
 }
 server {
   listen 127.0.0.1:%(port)d; server_name example.org;
-  return 301 http://www.example.org:%(port)d/www;
+  return 301 http://shop.example.org:%(port)d/shop;
 }
 """
 
@@ -78,11 +78,11 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
     nginx_port: int, address: str, is_followed: bool
 ) -> None:
     apex_monitor = Monitor("http", "127.0.0.1", nginx_port, "/", host_header="example.org")
-    www_monitor = Monitor("tcp", "127.0.0.1", nginx_port)
+    shop_monitor = Monitor("tcp", "127.0.0.1", nginx_port)
     monitors = MonitorList.of(
         [
             LoadBalancer("example.org", (Endpoint(apex_monitor, "192.0.2.1"),)),
-            LoadBalancer("www.example.org", (Endpoint(www_monitor, address),)),
+            LoadBalancer("shop.example.org", (Endpoint(shop_monitor, address),)),
         ]
     )
     assert (
