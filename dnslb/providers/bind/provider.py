@@ -66,6 +66,7 @@ from dnslb.providers.bind.reader import (
     with_checkpoints,
 )
 from dnslb.providers.bind.recent_readings import NAMES_MIN
+from dnslb.providers.bind.replica_cache import ReplicaCacheDetector
 from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
@@ -134,6 +135,7 @@ class Rfc2136Provider(
         self._client.on_server_switch = self._clear_caches
         self._reader = PrimaryZoneReader(self._client)
         self._soa_poller = SoaPoller(self._client, self._clock)
+        self._replica_cache = ReplicaCacheDetector(self._client)
         self._signing_monitor = ZoneSigningMonitor(self._client, self._reader, self._clock)
         fence = Rfc2136Fence(
             self._client, self._reader, self._soa_poller, self._signing_monitor.expect_marker
@@ -266,6 +268,7 @@ class Rfc2136Provider(
             hidden=frozenset(errors_by_name),
             blockers=with_cname_blockers(blockers_by_key, alias_names, conflicts.get),
             wildcards=wildcards,
+            replica_cache_s=await self._replica_cache.duration_s(),
         )
 
     def _track_unconfirmed(self, zone: str, results: ObservedRecords) -> dict[RRsetKey, Blocker]:

@@ -90,7 +90,7 @@ class PowerDnsService:
         )
         self._api = PowerDnsApi(json_api)
         self.zones = self._api.zones
-        self.replica_cache = ReplicaCache(self._api)
+        self._replica_cache = ReplicaCache(self._api)
 
     def session(self, purpose: str = "") -> PowerDnsService:
         return self
@@ -129,7 +129,6 @@ class PowerDnsService:
         self.name_servers[zone] = tuple(
             normalize_name(r.value) for r in records if r.rtype == "NS" and r.name == zone
         )
-        ns_record_count = len(self.name_servers[zone])
         return ZoneContents(
             records,
             len(reading.zone.rrsets),
@@ -138,7 +137,7 @@ class PowerDnsService:
             blocker=zone_blocker,
             wildcards=reading.wildcards,
             no_cname=reading.cname_blockers,
-            replica_cache_s=await self.replica_cache.duration_s(reading.zone, ns_record_count),
+            replica_cache_s=await self._replica_cache.duration_s(reading.zone),
         )
 
     async def try_edits(
@@ -211,7 +210,6 @@ def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str,
 class PowerDnsProvider(
     ServiceProvider,
     features.NameServers,
-    features.NeedsVerifyServers,
     features.UsesZoneTransfers,
     SupportsSteering,
 ):
@@ -227,9 +225,6 @@ class PowerDnsProvider(
 
     def steering_zone(self, zone: str) -> PowerDnsSteering:
         return self.service.steering_zone(zone)
-
-    def use_verify_servers(self, servers: Collection[tuple[str, int]]) -> None:
-        self.service.replica_cache.verify_server_count = len(set(servers))
 
     def is_transferred(self, zone: str) -> bool:
         """Return whether the zone was a primary zone at its last read."""

@@ -10,12 +10,11 @@ from __future__ import annotations
 import logging
 
 from dnslb.errors import ProviderError
+from dnslb.model.dns.records import POWERDNS_CACHE_S
 from dnslb.providers.powerdns.api import ApiZone, PowerDnsApi
 
 log = logging.getLogger("dnslb.providers.powerdns")
 
-DEFAULT_CACHE_S = 20
-"""The default of ``cache-ttl``."""
 _SETTINGS_AGE_S_MAX = 60.0
 
 
@@ -27,13 +26,14 @@ class ReplicaCache:
 
     def __init__(self, api: PowerDnsApi) -> None:
         self._api = api
-        self._cache_s = DEFAULT_CACHE_S
-        self.verify_server_count = 0
-        """The number of name servers in ``verify-servers``, which the zone need not list."""
+        self._cache_s = POWERDNS_CACHE_S
 
-    async def duration_s(self, zone: ApiZone, ns_record_count: int) -> int:
-        """Return the time for this zone, or 0 if no replica of the database serves it."""
-        if zone.kind != "Native" or max(ns_record_count, self.verify_server_count) < 2:
+    async def duration_s(self, zone: ApiZone) -> int:
+        """Return the time for this zone, or 0 if it is not replicated through the database.
+
+        Even a single NS record may stand for several machines.
+        """
+        if zone.kind != "Native":
             return 0
         try:
             settings = await self._api.settings.get(_SETTINGS_AGE_S_MAX)
@@ -42,5 +42,5 @@ class ReplicaCache:
             log.warning("could not read cache-ttl, so dnslb assumes %d s: %s", self._cache_s, error)
             return self._cache_s
         text = settings.get("cache-ttl", "")
-        self._cache_s = max(int(text) if text.isdecimal() else 0, DEFAULT_CACHE_S)
+        self._cache_s = max(int(text) if text.isdecimal() else 0, POWERDNS_CACHE_S)
         return self._cache_s

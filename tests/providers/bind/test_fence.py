@@ -299,15 +299,18 @@ async def test_records_are_read_along_with_the_marker(
         request_count = len(peer.requests)
         clock.mono += delay_s
         first_reading = await provider.read(ZONE, names)
-        # A kept reading needs only the permission probe.
-        assert (len(peer.requests) == request_count + 1) == is_cached
+        # A kept reading needs only the permission probe, and once the server's version.
+        requests = [r for r in peer.requests[request_count:] if b"\7version\4bind" not in r]
+        assert (len(requests) == 1) == is_cached
         request_count = len(peer.requests)
         assert await provider.read(ZONE, names) == first_reading
         assert len(peer.requests) > request_count + 1
+        assert first_reading.replica_cache_s == 0
         assert first_reading.rrsets[RRsetKey(WWW, "A")] == address_rrset(
             WWW, "192.0.2.1", "192.0.2.2"
         )
     await provider.aclose()
+    assert sum(b"\7version\4bind" in request for request in peer.requests) == 1
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from pathlib import Path
@@ -10,7 +11,10 @@ import pytest
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.bind import reader
+from dnslb.providers.bind.connections import DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.replica_cache import ReplicaCacheDetector
 from tests.providers.bind.harness import WWW, ZONE, address_rrset, apply_plan, make_plan
 from tests.system.servers.pdns import Pdns, make_api_rrset, start_pdns
 
@@ -88,3 +92,15 @@ async def test_refusal_of_another_host_names_the_setting_that_allows_it(tmp_path
                 await provider.rehearse(ZONE, [WWW])
     finally:
         server.stop()
+
+
+async def test_caches_of_replicas_are_allowed_for(provider: Rfc2136Provider) -> None:
+    assert (await provider.read(ZONE, frozenset({WWW}))).replica_cache_s == 20
+
+
+async def test_powerdns_is_detected_with_a_key_too(server: Pdns, caplog) -> None:
+    key = TsigKey("dnslb-key", "hmac-sha256", bytes(32))
+    server.add_tsig_key(key.name, key.algorithm, base64.b64encode(key.secret).decode())
+    async with aclosing(DnsServerClient(PrimaryServer("127.0.0.1", server.port, key))) as client:
+        assert await ReplicaCacheDetector(client).duration_s() == 20
+    assert not caplog.text

@@ -132,6 +132,11 @@ zone-metadata-cache-ttl=0
                 (*columns.values(), zone),
             )
 
+    def add_tsig_key(self, name: str, algorithm: str, secret: str) -> None:
+        with closing(sqlite3.connect(self._database_path)) as database, database:
+            statement = "INSERT INTO tsigkeys (name, algorithm, secret) VALUES (?, ?, ?)"
+            database.execute(statement, (name, algorithm, secret))
+
     def records(self, zone: str) -> dict[tuple[str, str], tuple[int, list[str]]]:
         """Return the records by name and type, except the SOA. Disabled ones begin with #."""
         zone_json = self.call_api("GET", f"/{zone}.")
