@@ -223,10 +223,7 @@ def _outdated_server_next_step(lag: ServerLag, provider: str, zone_count: int) -
                 "check whether that server gets the zone from a different primary or view; if "
                 "not, run rndc retransfer for the zone on it"
             )
-        return (
-            "increment the zone's serial on every change, or secondaries will not transfer it "
-            "(PowerDNS: set SOA-EDIT-API)"
-        )
+        return "increment the zone's serial on every change, or secondaries will not transfer it"
     if delta < 0:
         return (
             "that server's serial is higher than the primary's, so it ignores updates; run "

@@ -29,6 +29,11 @@ CONNECTION_CLOSED_ADVICE = (
     "connections from other addresses"
 )
 SEARCH_RESULTS_MAX = 10_000
+_INCREMENTING_SERIAL_RULES = frozenset(
+    {"DEFAULT", "EPOCH", "INCREASE", "SOA-EDIT-INCREASE"}
+    | {f"SOA-EDIT {rule}" for rule in ("EPOCH", "INCEPTION-INCREMENT", "INCREMENT-WEEKS")}
+)
+"""With any other `ApiZone.serial_rule`, PowerDNS keeps the serial (see its serialtweaker.cc)."""
 
 
 class ApiRecordContent(msgspec.Struct, frozen=True):
@@ -63,6 +68,8 @@ class ApiZone(msgspec.Struct, frozen=True):
     """How PowerDNS increments the serial after an API change; empty if it does not."""
     soa_edit: str = ""
     """How PowerDNS computes the serial that it serves from the stored one."""
+    edited_serial: int | None = None
+    """The serial that PowerDNS serves, after ``soa_edit``."""
     dnssec: bool = False
     api_rectify: bool = False
     """Whether the zone's API-RECTIFY metadata is 1. False if it is unset, whatever the default."""
@@ -78,6 +85,11 @@ class ApiZone(msgspec.Struct, frozen=True):
         """The rule by which an API change sets the serial; ``SOA-EDIT`` defers to `soa_edit`."""
         rule = self.soa_edit_api.upper()
         return f"{rule} {self.soa_edit.upper()}" if rule == "SOA-EDIT" else rule
+
+    @property
+    def raises_serial(self) -> bool:
+        """Whether PowerDNS itself raises the serial with each API change."""
+        return self.serial_rule in _INCREMENTING_SERIAL_RULES
 
 
 class SearchResult(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ import trio
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.dns.readiness import Blocker
-from dnslb.model.dns.records import Capabilities, RRsetKey
+from dnslb.model.dns.records import Capabilities, RRsetKey, next_serial
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.tls import TlsFiles
@@ -160,6 +160,9 @@ class PowerDnsService:
         assert isinstance(api_zone, ApiZone)
         by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in api_zone.rrsets}
         patch_entries = [_build_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
+        soa = by_key.get((zone, "SOA"))
+        if api_zone.is_primary and not api_zone.raises_serial and soa and soa.values:
+            patch_entries.append(_build_serial_entry(soa, api_zone.edited_serial))
         await self._api.patch(api_zone, patch_entries)
         if not api_zone.is_primary:
             return
@@ -184,6 +187,17 @@ class PowerDnsService:
     async def aclose(self) -> None:
         """Do nothing: PowerDNS closes each connection after its response."""
         await trio.lowlevel.checkpoint()
+
+
+def _build_serial_entry(soa: ApiRRset, served_serial: int | None) -> dict[str, object]:
+    """Return the PATCH entry that raises the serial, so that secondaries transfer the zone.
+
+    With ``SOA-EDIT``, the served serial may be ahead of the stored one, and must be exceeded too.
+    """
+    primary, contact, serial, *timers = soa.values[0].split()
+    content = " ".join((primary, contact, str(next_serial(int(serial), served_serial)), *timers))
+    edit = RRsetEdit(RRsetKey(normalize_name(soa.name), "SOA"), (), soa.ttl, (content,))
+    return _build_patch_entry(edit, None)
 
 
 def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, object]:

@@ -23,11 +23,6 @@ LISTING_AGE_S_MAX = 60.0
 _SECONDARY_KINDS = frozenset({"Slave", "Secondary", "Consumer"})
 _NOTIFY_SETTINGS = ("primary", "master", "secondary", "slave", "forward-notify")
 """PowerDNS starts the thread that sends NOTIFY only if one of these is set."""
-_INCREMENTING_SERIAL_RULES = frozenset(
-    {"DEFAULT", "EPOCH", "INCREASE", "SOA-EDIT-INCREASE"}
-    | {f"SOA-EDIT {rule}" for rule in ("EPOCH", "INCEPTION-INCREMENT", "INCREMENT-WEEKS")}
-)
-"""With any other `ApiZone.serial_rule`, PowerDNS keeps the serial (see its serialtweaker.cc)."""
 _OFF = frozenset({"no", "off", ""})
 
 
@@ -46,16 +41,6 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
         await _check_signing(api, zone, settings_age_s_max)
     if not zone.is_primary:
         return None
-    if zone.serial_rule not in _INCREMENTING_SERIAL_RULES:
-        setting = f"SOA-EDIT-API is {zone.soa_edit_api!r}"
-        if zone.serial_rule.startswith("SOA-EDIT "):
-            setting += f" and SOA-EDIT is {zone.soa_edit!r}"
-        setting = setting.replace("is ''", "is not set")
-        return Blocker(
-            f"PowerDNS does not increment the serial of {name} after API changes ({setting}), so "
-            "secondary servers never see them",
-            f"run 'pdnsutil set-meta {name} SOA-EDIT-API DEFAULT'",
-        )
     settings = await api.settings.get(settings_age_s_max)
     if settings and all(settings.get(key, "") in _OFF for key in _NOTIFY_SETTINGS):
         return Blocker(

@@ -18,7 +18,7 @@ from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderR
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, is_newer_serial
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, next_serial
 from dnslb.providers.common.cname import cname_conflict, conflict_error, normalize_target
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
@@ -119,18 +119,6 @@ def delegation_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
     if name != zone.zone and zone.zone_cuts.get(zone.zone) == "DNAME":
         return zone.zone, "DNAME"
     return None
-
-
-def next_serial(serial: int, floor_serial: int | None = None) -> int:
-    """Return the next SOA serial (RFC 1982), which is also newer than ``floor_serial`` and never 0.
-
-    The serial is always incremented by one, even if it looks like a date. Jumping to today's date
-    would allow only a hundred changes a day before a manually written date serial is lower and
-    secondaries stop updating.
-    """
-    if floor_serial is not None and is_newer_serial(floor_serial, serial):
-        serial = floor_serial
-    return (serial + 1) % 2**32 or 1
 
 
 def serial_of(zone: ZoneText) -> int | None:

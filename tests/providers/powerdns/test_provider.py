@@ -6,6 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import dns.message
+import dns.query
 import pytest
 import trio
 
@@ -20,6 +22,7 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.redaction import REDACTED
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.powerdns.harness import (
     MARKER_RRSET,
     NEW_RRSET,
@@ -117,33 +120,41 @@ async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("soa_edit_api", "soa_edit", "is_ready"),
+    ("soa_edit_api", "soa_edit"),
     [
-        ("DEFAULT", "", True),
-        ("increase", "", True),
-        ("SOA-EDIT-INCREASE", "", True),
-        ("SOA-EDIT", "INCREMENT-WEEKS", True),
-        ("", "", False),
-        ("INCEPTION-INCREMENT", "", False),
-        ("SOA-EDIT", "", False),
-        ("SOA-EDIT", "NONE", False),
-        ("SOA-EDIT", "INCEPTION-EPOCH", False),
+        ("DEFAULT", ""),
+        ("increase", ""),
+        ("SOA-EDIT-INCREASE", ""),
+        ("SOA-EDIT", "INCREMENT-WEEKS"),
+        ("", ""),
+        ("", "INCEPTION-EPOCH"),
+        ("", "INCEPTION-INCREMENT"),
+        ("INCEPTION-INCREMENT", ""),
+        ("SOA-EDIT", ""),
+        ("SOA-EDIT", "NONE"),
+        ("SOA-EDIT", "INCEPTION-EPOCH"),
     ],
 )
-async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
-    pdns: Pdns, soa_edit_api: str, soa_edit: str, is_ready: bool
+async def test_each_write_raises_the_serial_that_a_primary_zone_serves(
+    pdns: Pdns, soa_edit_api: str, soa_edit: str
 ) -> None:
+    def served_soa() -> tuple[int, object]:
+        """Return the serial, and the rest of the SOA record."""
+        query = dns.message.make_query(ZONE, "SOA")
+        (rrset,) = dns.query.tcp(query, "127.0.0.1", WAIT_TIMEOUT_S, pdns.port).answer
+        return rrset[0].serial, (rrset.ttl, rrset[0].replace(serial=0))
+
     pdns.add_zone(ZONE, MARKER_RRSET, kind="Master")
     pdns.call_api("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
     dns_provider = provider(pdns.url)
-    await write_rrset(dns_provider, None, OLD_RRSET)
-    old_serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
-    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
+    for before, after in ((None, OLD_RRSET), (OLD_RRSET, NEW_RRSET)):
+        old_serial, old_fields = served_soa()
+        await write_rrset(dns_provider, before, after)
+        serial, fields = served_soa()
+        assert serial > old_serial
+        assert fields == old_fields
     assert pdns.records(ZONE)[WWW, "A"] == (60, list(NEW_RRSET.values))
-    assert (pdns.call_api("GET", f"/{ZONE}.")["serial"] > old_serial) == is_ready
-    blocker = (await dns_provider.read(ZONE, frozenset({WWW}))).blockers.get(OLD_RRSET.key)
-    assert (blocker is None) == is_ready
-    assert is_ready or "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
+    assert not (await dns_provider.read(ZONE, frozenset({WWW}))).blockers
 
 
 async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:

@@ -9,8 +9,8 @@ from textwrap import dedent
 import pytest
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from dnslb.providers.zonefile.edit import apply_plan, locate_entries, next_serial, rrsets_of
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, next_serial
+from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
 from tests.programs import require_program
 

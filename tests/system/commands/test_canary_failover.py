@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dnslb.cli.main import run
+from dnslb.providers.powerdns.api import ApiZone
 from tests.system.ports import HOST
 from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
@@ -51,11 +52,24 @@ def test_script_that_cannot_withdraw_an_address_fails(tmp_path: Path, capsys) ->
 
 @pytest.mark.parametrize(
     ("zone_kind", "soa_edit_api", "should_fail"),
-    [("Master", "DEFAULT", False), ("Master", "INCEPTION-INCREMENT", True), ("Native", "", False)],
+    [
+        ("Master", "DEFAULT", False),
+        ("Master", "", False),
+        ("Master", "STUCK", True),
+        ("Native", "", False),
+    ],
 )
 def test_serial_must_increase_where_secondaries_depend_on_it(
-    pdns: Pdns, tmp_path: Path, capsys, zone_kind: str, soa_edit_api: str, should_fail: bool
+    pdns: Pdns,
+    tmp_path: Path,
+    capsys,
+    monkeypatch,
+    zone_kind: str,
+    soa_edit_api: str,
+    should_fail: bool,
 ) -> None:
+    if should_fail:
+        monkeypatch.setattr(ApiZone, "raises_serial", True)  # dnslb then leaves it to PowerDNS.
     pdns.add_zone(ZONE, kind=zone_kind, soa_edit_api=soa_edit_api)
     provider = (
         f'provider = "powerdns"\npowerdns-url = "{pdns.url}"\npowerdns-key = "{API_KEY}"\n'
