@@ -1,4 +1,4 @@
-"""Detects a long TTL that the user did not configure, which delays every failover."""
+"""Detects a long TTL that the provider imposes, which delays every failover."""
 
 from __future__ import annotations
 
@@ -15,21 +15,12 @@ LONG_TTL_THRESHOLD_S = 300
 def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> ConfigWarning | None:
     """Describe the long TTL of a name's address records, or return None if it needs no alert.
 
-    ``ttl`` is the TTL in DNS. A TTL that a write is about to lower is not reported.
+    ``ttl`` is the TTL in DNS. A TTL that is configured, or that dnslb can lower, is not reported.
     """
-    if ttl <= LONG_TTL_THRESHOLD_S or (not policy.keeps_ttl and ttl <= policy.ttl):
+    if not max(LONG_TTL_THRESHOLD_S, policy.ttl) < ttl <= provider_ttl_min:
         return None
-    impact_text = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
-    if ttl <= provider_ttl_min:
-        message = f"{impact_text}; the provider allows no lower TTL"
-        return ConfigWarning(LONG_TTL, message, f"to accept this, set ttl = {ttl} in its table")
-    if not policy.keeps_ttl:
-        return None
-    next_step = (
-        f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} in its table, or at the "
-        "top of the configuration file for all names"
+    message = (
+        f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients; the "
+        "provider allows no lower TTL"
     )
-    if provider_ttl_min <= 1:
-        # A script or an unreviewed class cannot report the minimum of its service.
-        next_step += "; if your DNS service has a higher minimum, use that"
-    return ConfigWarning(LONG_TTL, impact_text, next_step)
+    return ConfigWarning(LONG_TTL, message, f"to accept this, set ttl = {ttl} in its table")

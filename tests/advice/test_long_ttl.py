@@ -1,4 +1,4 @@
-"""The advice about a long TTL never recommends less than the DNS service accepts."""
+"""A long TTL is reported only if the provider imposes it."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from dnslb.model.balancers.loadbalancer import Policy
 
 
 @pytest.mark.parametrize(
-    ("ttl_min", "advised_ttl", "mentions_a_minimum"),
-    [(1, 60, True), (30, 60, False), (300, 300, False)],
-    ids=["unknown", "low", "high"],
+    ("configured_ttl", "ttl", "ttl_min", "is_reported"),
+    [(60, 600, 600, True), (60, 3600, 600, False), (60, 300, 300, False), (600, 600, 600, False)],
+    ids=["imposed", "about to be lowered", "short", "configured"],
 )
-def test_advice_respects_the_minimum(ttl_min, advised_ttl, mentions_a_minimum):
-    _, _, next_step = long_ttl("www.example.org", Policy(keeps_ttl=True), 3600, ttl_min)
-    assert f"set ttl = {advised_ttl} in" in next_step
-    assert ("has a higher minimum" in next_step) == mentions_a_minimum
+def test_only_an_imposed_ttl_is_reported(configured_ttl, ttl, ttl_min, is_reported):
+    warning = long_ttl("www.example.org", Policy(ttl=configured_ttl), ttl, ttl_min)
+    assert (warning is not None) == is_reported

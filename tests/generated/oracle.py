@@ -810,8 +810,9 @@ class Oracle:
 
     def check_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
         """Check a name's TTL after everything has recovered."""
-        expected_ttl = max(copy.name.ttl, 60 if copy.provider.kind == "cloudflare" else 0)
-        if copy.name.ttl and ttls - {expected_ttl}:
+        expected_ttl = max(copy.name.ttl or 60, 60 if copy.provider.kind == "cloudflare" else 0)
+        # Without a configured TTL, a record may keep a lower one.
+        if any(ttl > expected_ttl or (copy.name.ttl and ttl < expected_ttl) for ttl in ttls):
             raise Violation(
                 "ttl", f"{copy.key} has the TTL {sorted(ttls)} instead of {expected_ttl}"
             )

@@ -320,6 +320,8 @@ def _write_config(path: Path, text: str) -> None:
 def _run_plan(text: str, path: Path | None) -> int:
     """Run ``dnslb plan`` with the configuration ``text``, and return its exit code.
 
+    Lowering the TTL of existing records is expected, and leaves that code 0.
+
     ``path`` is the file that has the configuration, or None if it went to standard output.
     """
     from dnslb.cli.zones import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
@@ -332,7 +334,11 @@ def _run_plan(text: str, path: Path | None) -> int:
         names_by_file = {str(temp_path): str(path or "<stdout>")}
         try:
             return plan.run(
-                flags, requires_readiness=True, names_by_file=names_by_file, folds_alerts=True
+                flags,
+                requires_readiness=True,
+                names_by_file=names_by_file,
+                folds_alerts=True,
+                ignores_ttl=True,
             )
         except ConfigProblems as error:
             messages = (f"line {str(p).removeprefix(f'{temp_path}:')}" for p in error.problems)

@@ -104,18 +104,15 @@ def _notify_lines(receivers: Sequence[ReceiverEntry]) -> list[str]:
 
 
 def _ttl_note(ttl: int, service: HostedDnsService | None) -> str:
-    """Return the effect of a long TTL, and how far the service lets the operator lower it."""
-    note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
+    """Return how far dnslb will lower a long TTL at this service."""
     ttl_min = 0 if service is None else service.ttl_min
-    if ttl <= ttl_min:
-        note += "; the provider allows no lower TTL"
-    elif ttl_min > DEFAULT_TTL:
-        note += f"; set ttl to lower it, to {ttl_min} s at least"
-    else:
-        note += "; set ttl to lower it"
-    if service is not None and service.sells_lower_ttls:
-        note += ", except with a paid plan"
-    return note
+    note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
+    if ttl > ttl_min:
+        note = f"dnslb lowers the TTL of existing records to {max(DEFAULT_TTL, ttl_min)} s"
+    if service is None or ttl_min <= DEFAULT_TTL:
+        return note
+    note += "; the provider allows no lower TTL"
+    return f"{note}, except with a paid plan" if service.sells_lower_ttls else note
 
 
 def _owner_id_lines(sites: Sequence[SurveyedName], explicit_id: str | None) -> Iterator[str]:

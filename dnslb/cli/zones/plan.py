@@ -97,13 +97,15 @@ def run(
     requires_readiness: bool = False,
     names_by_file: Mapping[str, str] = {},
     folds_alerts: bool = False,
+    ignores_ttl: bool = False,
 ) -> int:
     """Run ``dnslb plan``, and return 0 if nothing would change in DNS or 2 if something would.
 
     Raises `DnslbError` on any error. It also counts as an error if something could not be checked,
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
     not fail over. ``names_by_file`` maps temporary files to the names that warnings use for them.
-    With ``folds_alerts``, an alert that many names have is printed once.
+    With ``folds_alerts``, an alert that many names have is printed once. With ``ignores_ttl``, a
+    plan that changes only TTLs returns 0.
     """
     arguments = parse_arguments(argv, (JSON_FLAG, CHECK_FLAG, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
@@ -132,6 +134,8 @@ def run(
         _check_readiness(status, refusals)
     if arguments[CHECK_FLAG]:
         _fail_check(_all_problems(status, refusals), _unplanned_names(status, config))
+    if ignores_ttl and code == 2 and all(c["before"] == c["after"] for c in _open_changes(status)):
+        return 0
     return code
 
 

@@ -373,7 +373,7 @@ class PolicyKeys:
         "ttl",
         whole_seconds_kind(1, 86400),
         "the [TTL](../failover-time.md#choosing-a-ttl) of the records",
-        "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
+        "the top-level `ttl`; without that, 60, or an existing record's TTL if that is lower",
         cname=Cname.APPLIES,
     )
     proxied = LbKey(

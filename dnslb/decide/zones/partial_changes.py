@@ -43,7 +43,7 @@ def reduce_changes(
         partial_changes = _nonempty_parts(changes, additions[:count])
         if partial_changes and (not has_withdrawals or has_enough_addresses(partial_changes)):
             return partial_changes
-    return list(changes)
+    return [_limit_additions(change, additions) for change in changes]
 
 
 def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str]) -> list[Change]:
@@ -54,11 +54,12 @@ def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str])
 
 
 def _limit_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
-    """Return ``change`` adding only ``allowed_addresses``; a withdrawal also keeps its TTL."""
+    """Return ``change`` adding only ``allowed_addresses``. A change of addresses keeps its TTL."""
     if change.after is None:
         return change
     held_addrs = set(change.added).difference(allowed_addresses)
-    ttl = change.before.ttl if change.before and change.withdrawals else change.after.ttl
+    changes_addresses = change.withdrawals or change.added
+    ttl = change.before.ttl if change.before and changes_addresses else change.after.ttl
     new_rrset = RRset(change.key, ttl, tuple(v for v in change.after.values if v not in held_addrs))
     if new_rrset == change.after:
         return change

@@ -280,15 +280,17 @@ def test_ovh_gets_the_lexicon_script_instead_of_a_class_with_a_gap(tmp_path: Pat
     assert "docs/providers/exec.md" in path.read_text()
 
 
-@pytest.mark.parametrize(("ttl", "advice"), [(300, "allows no lower"), (10800, "to 300 s at")])
+@pytest.mark.parametrize(
+    ("ttl", "advice"), [(300, "allows no lower"), (10800, "records to 300 s;")]
+)
 def test_ttl_below_the_minimum_of_the_service_is_not_advised(ttl: int, advice: str) -> None:
     assert advice in render_for_service("Gandi", "example.org", ttl=ttl).replace("\n# ", " ")
 
 
-@pytest.mark.parametrize(("ttl", "advice"), [(120, "no lower TTL"), (3600, "to 120 s at least")])
+@pytest.mark.parametrize(("ttl", "advice"), [(120, "(the TTL)"), (3600, "to 120 s")])
 def test_minimum_ttl_that_depends_on_the_plan_is_qualified(ttl: int, advice: str) -> None:
     text = render_for_service("Gcore", "example.org", ttl=ttl).replace("\n# ", " ")
-    assert f"{advice}, except with a paid plan" in text
+    assert f"{advice}; the provider allows no lower TTL, except with a paid plan" in text
 
 
 # -------------------------------------------------------------------------------------- prompts

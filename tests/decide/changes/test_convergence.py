@@ -8,7 +8,15 @@ import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.dns.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt, ZoneReading
+from dnslb.model.dns.records import (
+    Failure,
+    Plan,
+    RRset,
+    RRsetKey,
+    WriteOutcome,
+    WriteReceipt,
+    ZoneReading,
+)
 from dnslb.model.state.decision_settings import Settings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -78,9 +86,9 @@ def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool)
     assert "the provider allows no lower TTL" in alert.sentence
 
 
-@pytest.mark.parametrize(("ttl", "advice"), [(3600, "to accept this"), (7200, "to lower it")])
-def test_ttl_below_the_minimum_of_the_zone_is_not_advised(
-    monkeypatch: pytest.MonkeyPatch, ttl: int, advice: str
+@pytest.mark.parametrize(("ttl", "write_count"), [(3600, 0), (7200, 1)])
+def test_ttl_is_lowered_only_to_the_minimum_of_the_zone(
+    monkeypatch: pytest.MonkeyPatch, ttl: int, write_count: int
 ) -> None:
     monkeypatch.setattr(
         "tests.decide.controller_sim.ZoneReading", partial(ZoneReading, ttl_min=3600)
@@ -90,7 +98,29 @@ def test_ttl_below_the_minimum_of_the_zone_is_not_advised(
     sim.start().vote_all("up")
     sim.wait(5)
     (alert,) = sim.status.attention
-    assert alert.next.startswith(f"{advice}, set ttl = 3600 ")
+    assert alert.next.startswith("to accept this, set ttl = 3600 ")
+    assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (write_count, 3600)
+
+
+class RefusedTtlSim(ControllerSim):
+    """A provider that refuses TTLs below a minimum which dnslb does not know."""
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        if any(change.after and change.after.ttl < 600 for change in plan.changes):
+            self.write_failures.append(Failure("refused", "the TTL is too low"))
+        return super()._write(plan)
+
+
+def test_refused_default_ttl_blocks_neither_a_withdrawal_nor_a_return() -> None:
+    records = {WWW_KEY: (3600, (IP_A, IP_B, IP_C))}
+    sim = start_healthy(RefusedTtlSim(make_settings(keeps_ttl=True), records=records))
+    assert sim.alert_kinds() == ["zone-error"]
+    sim.vote_all({IP_A: "down"})
+    sim.wait(10)
+    assert sim.records[WWW_KEY] == (3600, (IP_B, IP_C))
+    sim.vote_all({IP_A: "up"})
+    sim.wait(400)
+    assert sim.records[WWW_KEY] == (3600, (IP_A, IP_B, IP_C))
 
 
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:

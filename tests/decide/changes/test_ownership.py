@@ -392,20 +392,33 @@ def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     assert alert.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
 
 
-def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
+@pytest.mark.parametrize(("existing_ttl", "ttl"), [(10, 10), (60, 60), (61, 60), (86400, 60)])
+def test_without_a_configured_ttl_a_record_gets_at_most_60_s(existing_ttl: int, ttl: int) -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
-    sim.publish(WWW, IP_A, IP_B, ttl=300)
+    sim.publish(WWW, IP_A, IP_B, ttl=existing_ttl)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
     assert not sim.status.attention
-    assert sim.status.loadbalancers[WWW].ttl == 300
+    assert sim.status.loadbalancers[WWW].ttl == ttl
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.records[RRsetKey(WWW, "A")] == (300, (IP_B,))
+    assert sim.records[RRsetKey(WWW, "A")] == (ttl, (IP_B,))
     sim.publish(WWW, IP_B, ttl=900)
     sim.wait(400)
-    assert sim.records[RRsetKey(WWW, "A")] == (300, (IP_B,))
+    assert sim.records[RRsetKey(WWW, "A")] == (ttl, (IP_B,))
+
+
+@pytest.mark.parametrize("drift", ["restore", "hold", "report"])
+def test_long_ttl_that_is_already_owned_is_lowered_without_approval(drift: str) -> None:
+    old_sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, ttl=3600))).start()
+    old_sim.vote_all("up")
+    old_sim.wait(10)
+    new_settings = settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True), drift=drift)
+    sim = ControllerSim(new_settings, records=old_sim.records, state=old_sim.state).start()
+    sim.vote_all("up")
+    sim.wait(30)
+    assert (sim.records[RRsetKey(WWW, "A")], sim.alert_kinds()) == ((60, (IP_A, IP_B)), [])
 
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.control.served_records import served_dns_message
+from dnslb.model.dns.records import Capabilities
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.reasons import decode_reasons
 
@@ -55,50 +56,16 @@ def test_drain_is_not_counted_as_a_failover() -> None:
     assert (sim.dns(WWW), failover_times_s(sim)) == ((IP_A,), [])
 
 
-@pytest.mark.parametrize(
-    ("ttl", "policy", "is_reported"),
-    [
-        (86400, {"keeps_ttl": True}, True),
-        (301, {"keeps_ttl": True}, True),
-        (300, {"keeps_ttl": True}, False),
-        (86400, {"ttl": 86400}, False),
-    ],
-)
-def test_long_ttl_is_reported_unless_it_is_configured(
-    ttl: int, policy: dict[str, object], is_reported: bool
-) -> None:
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, **policy)))
-    sim.publish(WWW, IP_A, IP_B, ttl=ttl)
-    sim.start().vote_all("up")
-    sim.wait(5)
-    alerts = [
-        (alert.severity, alert.kind, "ttl = 60" in alert.next) for alert in sim.status.attention
-    ]
-    assert alerts == [("info", "long-ttl", True)] * is_reported
-
-
-@pytest.mark.parametrize(("ttl", "edited_ttl"), [(600, 60), (60, 600)])
-def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited_ttl: int) -> None:
-    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
-    sim.publish(WWW, IP_A, IP_B, ttl=ttl)
-    sim.start().vote_all("up")
-    sim.wait(5)
-    assert sim.command("pause").ok
-    sim.publish(WWW, IP_A, ttl=edited_ttl)
-    sim.command("sync")
-    assert sim.status.loadbalancers[WWW].ttl == edited_ttl
-    assert ("long-ttl" in sim.alert_kinds()) == (ttl == 600)
-
-
 def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
-    leader = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    lb = make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)
+    leader = ControllerSim(settings(lb, capabilities=Capabilities(ttl_min=600)))
     leader.publish(WWW, IP_A, IP_B, ttl=86400)
     leader.start().vote_all("up")
     leader.wait(5)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
     follower.vote_all("up")
     follower.wait(5)
-    assert follower.status.loadbalancers[WWW].ttl == 86400
+    assert follower.status.loadbalancers[WWW].ttl == 600
     assert follower.alert_kinds() == ["long-ttl"]
 
 

@@ -71,7 +71,7 @@ async def test_attributes_survive_a_withdrawal_and_a_restart(
     cloudflare_api.add(WWW, IPV6, proxied=is_proxied, comment="six")
     policy_options = {} if is_proxied else {"when_all_down": "none"}
     harness = await start_controller(
-        provider_harness, A, IP_B, IPV6, keeps_ttl=True, **policy_options
+        provider_harness, A, IP_B, IPV6, ttl=300, **policy_options
     )
     cloudflare_api.edit(WWW, A, comment="edited since the last read")
     old_fields_by_content = cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS)
@@ -89,7 +89,7 @@ async def test_standby_and_primary_each_get_their_own_attributes_back(
 ) -> None:
     cloudflare_api.add(WWW, A, comment="primary")
     harness = await start_controller(
-        provider_harness, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+        provider_harness, A, ttl=300, when_all_down="fallback", fallback=(IP_B,)
     )
     await harness.vote(A, "down")
     cloudflare_api.edit(WWW, IP_B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
@@ -159,7 +159,7 @@ async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
 ) -> None:
     cloudflare_api.add(WWW, A, proxied=True)
     harness = await start_controller(
-        provider_harness, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+        provider_harness, A, ttl=300, when_all_down="fallback", fallback=(IP_B,)
     )
     cloudflare_api.edit(WWW, A, proxied=False)
     await harness.vote(A, "down")
@@ -188,7 +188,7 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
 ) -> None:
     cloudflare_api.add(WWW, A)
     cloudflare_api.add(WWW, IP_B)
-    harness = await start_controller(provider_harness, A, IP_B, keeps_ttl=True)
+    harness = await start_controller(provider_harness, A, IP_B, ttl=300)
     cloudflare_api.edit(WWW, A, proxied=True)
     await harness.vote(A, "down")
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_B: (True,)}

@@ -192,11 +192,11 @@ def test_init_generates_configuration_for_a_dynamic_zone(
             },
         },
     }
-    assert "nothing would change" in result.stderr
+    assert "sets the TTL: from 300 to 60 s" in result.stderr
     assert result.returncode == 0
 
 
-def test_server_flag_names_the_published_addresses_without_changing_dns(
+def test_server_flag_names_the_published_addresses_and_keeps_them(
     sites: tuple[InitTestHost, InitTestHost],
 ) -> None:
     site, _ = sites
@@ -208,7 +208,7 @@ def test_server_flag_names_the_published_addresses_without_changing_dns(
     assert config["lb"] == {"www.example.org": ["web", "192.0.2.2"], "api.example.org": ["web"]}
     assert "omits 2001:db8::1 of web1" in result.stderr
     assert "no server's host name resolves to 192.0.2.2" in result.stderr
-    assert "nothing would change" in result.stderr
+    assert "sets the TTL: from 300 to 60 s" in result.stderr
     assert result.returncode == 0
 
 

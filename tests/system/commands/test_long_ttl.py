@@ -1,4 +1,4 @@
-"""`check provider` and `plan` report a long TTL, and their exit codes stay 0."""
+"""`plan` shows the lowering of a long TTL as a change."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run
+from dnslb.cli.zones.plan import run as run_plan
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +28,7 @@ verify-servers = "off"
 """
 
 
-def test_long_ttl_is_a_remark_of_check_provider_and_plan(
+def test_long_ttl_is_a_planned_change_and_no_finding(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "example.org.zone").write_text(ZONE)
@@ -36,11 +37,12 @@ def test_long_ttl_is_a_remark_of_check_provider_and_plan(
     flags += ["-state-dir", str(tmp_path / "state")]
     assert run(["check", "provider", *flags]) == 0
     findings = json.loads(capsys.readouterr().out)["findings"]
-    (remark,) = [finding["sentence"] for finding in findings if finding["level"] == "info"]
-    assert "TTL of 86400 s" in remark
-    assert "ttl = 60" in remark
-    assert run(["plan", *flags]) == 0
+    assert [finding for finding in findings if finding["level"] == "info"] == []
+    assert run(["plan", *flags]) == 2
     plan = json.loads(capsys.readouterr().out)
-    ttl_note, reload_note = plan["notes"]
-    assert (plan["problems"], ttl_note) == ([], f"www.example.org {remark}")
-    assert "no file-reload-command is set" in reload_note
+    (change,) = plan["changes"]
+    assert (change["held"], change["reason"]) == (False, "sets the TTL: from 86400 to 60 s")
+    assert plan["problems"] == []
+    assert run_plan(flags, ignores_ttl=True) == 0
+    (tmp_path / "example.org.zone").write_text(ZONE.replace("192.0.2.1", "192.0.2.9"))
+    assert run_plan(flags, ignores_ttl=True) == 2
