@@ -244,7 +244,7 @@ class ObstacleTracker:
                 exemptions.holdable_values |= values - exempt_values
             released_values = self._abandoned_values(copy, bounds)
             if exemptions.holdable_values:
-                released_values |= self._failed_shared_servers(copy, bounds, values_by_copy[copy])
+                released_values |= self._credible_failures(copy, bounds, values_by_copy[copy])
             exemptions.holdable_values -= released_values
             exemptions.held_values -= released_values
             if exemptions.holdable_values:
@@ -285,13 +285,14 @@ class ObstacleTracker:
             < cutoff
         }
 
-    def _failed_shared_servers(
+    def _credible_failures(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> set[str]:
-        """Return the failed, shared addresses that the default limits must not hold.
+        """Return the failed addresses that the default limits must not hold.
 
         These are a name's only failed address, if it has a healthy alternative, and all addresses
-        of a name that needs its fallback while one of them returns HTTP 5xx.
+        of a name that needs its fallback while one of them returns HTTP 5xx. Failed primaries that
+        leave for a healthy standby need not be shared.
         """
         truth = self._ground_truth
         now = truth.now()
@@ -303,16 +304,18 @@ class ObstacleTracker:
         failed = [e for e in entries if not truth.majority_result(copy.name.check, e.server)]
         if bounds.required_from.get(FALLBACK_ADDRESS, NEVER) <= now and self._gets_5xx(copy):
             return {entry.value for entry in failed if self._is_shared(entry.value)}
-        if len(failed) != 1 or bounds.certain_from > now:
+        if bounds.certain_from > now:
             return set()
-        value = failed[0].value
-        has_alternative = any(
-            (entry.is_ipv4 or not failed[0].is_ipv4)
-            and bounds.required_from.get(entry.value, NEVER) <= now
-            for entry in entries
-        )
-        is_down = bounds.down_from.get(value, NEVER) <= now
-        return {value} if is_down and has_alternative and self._is_shared(value) else set()
+        required = [e for e in entries if bounds.required_from.get(e.value, NEVER) <= now]
+        return {
+            entry.value
+            for entry in failed
+            if bounds.down_from.get(entry.value, NEVER) <= now
+            for other in required
+            if other.is_ipv4 or not entry.is_ipv4
+            if other.priority > entry.priority
+            or (len(failed) == 1 and self._is_shared(entry.value))
+        }
 
     def _gets_5xx(self, copy: ProviderCopy) -> bool:
         servers = (self._ground_truth.servers[e.server] for e in copy.balancer.listed_entries)

@@ -32,7 +32,7 @@ MUTATIONS = {
         "deleted its A record",
     ),
     "the guard keeps a failed primary in half of its names": Mutation(
-        "dnslb.decide.changes.withdrawals.failed_shared_addresses", lambda *_: frozenset(), "stuck"
+        "dnslb.decide.changes.withdrawals.credible_failures", lambda *_: frozenset(), "stuck"
     ),
     "two failed servers of three are not reported": Mutation(
         "dnslb.decide.status.alerts.balancers.has_lost_most_servers", lambda *_: False, "no warning"

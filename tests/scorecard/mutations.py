@@ -20,7 +20,7 @@ class Mutation(NamedTuple):
 
 MUTATIONS = {
     "guard-exemption": Mutation(
-        "dnslb.decide.changes.withdrawals.failed_shared_addresses",
+        "dnslb.decide.changes.withdrawals.credible_failures",
         lambda *_: frozenset(),
         "standby/ipv4/12/crash",
     ),

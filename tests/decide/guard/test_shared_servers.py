@@ -30,6 +30,7 @@ def fail(sim: ControllerSim, *addresses: str) -> None:
     [
         ([[A], [B]], [A], (B,)),
         ([[A, B], [C]], [A, B], (C,)),
+        ([[A, B, C], [D]], [A, B, C], (D,)),
         ([[A, B, C]], [A, B], (C,)),
         ([[A, B, C], [D, E]], [A, B], (C,)),
         ([[A, B, C, D, E]], [A, B, C], (D, E)),
@@ -45,7 +46,7 @@ def test_failed_servers_leave_all_names(priorities, failed, remaining):
 
 @pytest.mark.parametrize(
     ("priorities", "failed"),
-    [([[A, B, C, D]], [A, B, C]), ([[A, B, C], [D]], [A, B, C])],
+    [([[A, B, C, D]], [A, B, C]), ([[A, B, C, D], [E]], [A, B, C])],
 )
 def test_limit_applies_if_too_few_addresses_of_the_family_remain(priorities, failed):
     sim = two_names(*priorities)
@@ -69,10 +70,10 @@ def test_server_that_is_only_forced_up_does_not_lift_the_limit():
 
 
 def test_limit_applies_to_addresses_of_a_single_name():
-    www = make_balancer("www.example.org", *endpoints_of([A], [C]))
-    api = make_balancer("api.example.org", *endpoints_of([B], [C]))
+    www = make_balancer("www.example.org", *endpoints_of([A, B, C]))
+    api = make_balancer("api.example.org", *endpoints_of([D, E, C]))
     sim = healthy_sim(settings(www, api, guard=GuardSettings(total_from=2)))
-    fail(sim, A, B)
+    fail(sim, A, B, D, E)
     assert len(sim.held_ids()) == 1
 
 
@@ -160,3 +161,33 @@ def test_error_of_a_drained_server_lifts_no_hold():
     assert sim.command("drain", A, insist=True).ok
     respond_with(sim, A, 503)
     assert sim.held_ids()
+
+
+def own_primaries(total: float = 0.5, **policy: object) -> tuple[ControllerSim, list[str]]:
+    """Return twelve healthy names that share only their standby, and their primaries."""
+    primaries = [f"192.0.2.{10 + i}" for i in range(12)]
+    lbs = (
+        make_balancer(f"n{i}.example.org", *endpoints_of([primary], [A]), **policy)
+        for i, primary in enumerate(primaries)
+    )
+    return healthy_sim(settings(*lbs, guard=GuardSettings(total))), primaries
+
+
+def test_all_primaries_leave_for_a_passing_standby():
+    sim, primaries = own_primaries()
+    fail(sim, *primaries)
+    assert (published(sim), sim.held_ids(), critical_kinds(sim)) == ((A,), [], set())
+
+
+@pytest.mark.parametrize("limit", [{"total": 0.25}, {"max_withdraw": 0.0}])
+def test_stricter_limit_holds_a_move_to_a_standby(limit):
+    sim, primaries = own_primaries(**limit)
+    fail(sim, *primaries)
+    assert sim.held_ids()
+
+
+def test_standby_that_is_only_forced_up_does_not_lift_the_limit():
+    sim, primaries = own_primaries()
+    assert sim.command("force-up", A).ok
+    fail(sim, A, *primaries)
+    assert len(sim.held_ids()) == 6

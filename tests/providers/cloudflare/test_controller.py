@@ -70,9 +70,7 @@ async def test_attributes_survive_a_withdrawal_and_a_restart(
     cloudflare_api.add(WWW, IP_B, proxied=is_proxied, tags=["site:b"])
     cloudflare_api.add(WWW, IPV6, proxied=is_proxied, comment="six")
     policy_options = {} if is_proxied else {"when_all_down": "none"}
-    harness = await start_controller(
-        provider_harness, A, IP_B, IPV6, ttl=300, **policy_options
-    )
+    harness = await start_controller(provider_harness, A, IP_B, IPV6, ttl=300, **policy_options)
     cloudflare_api.edit(WWW, A, comment="edited since the last read")
     old_fields_by_content = cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS)
     for address in failed_addresses:
