@@ -77,9 +77,11 @@ def _last_worked_mono(
     for candidate in ipv6:
         damper = health.dampers[candidate.address]
         clock = context.failures.get(candidate.address)
-        if damper.state == "up" or (candidate.is_in_dns and clock is None):
+        if candidate.inferred_failure:
+            times.append(candidate.last_healthy_mono)
+        elif damper.state == "up" or (candidate.is_in_dns and clock is None):
             return math.inf  # Unknown is not down.
-        if clock is not None and (candidate.is_in_dns or damper.settled == "healthy"):
+        elif clock is not None and (candidate.is_in_dns or damper.settled == "healthy"):
             times.append(clock.since_mono)
         elif damper.up_since_mono is not None:
             times.append(damper.since_mono)  # It passed until its health became unknown.

@@ -84,6 +84,11 @@ class OwnedRRset:
 
     Omitted if there are none.
     """
+    unchecked_ipv6: tuple[str, ...] | UnsetType = UNSET
+    """The name's IPv6 addresses that have been in DNS, and cannot be checked (`votes.md` 4.16).
+
+    They return with their servers. Omitted if there are none.
+    """
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -176,5 +176,7 @@ def test_failed_address_that_a_reload_removes_is_no_second_site(should_restart):
 
 def test_failed_address_keeps_its_site_after_a_reload_removes_it():
     sim = fail_and_remove_configured_addresses("ber")
+    assert sim.command("force-up", STANDBY_IP).ok
+    sim.vote_all({STANDBY_IP: "down"})  # A passing standby would lift the limit.
     sim.vote_all({SHOP_IP: "down"})
     assert (sim.dns(SHOP), len(sim.held_ids())) == ((SHOP_IP, STANDBY_IP), 1)
