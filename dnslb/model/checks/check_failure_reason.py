@@ -31,6 +31,7 @@ ReasonKind = Literal[
     "service-error",  # healthy, but a service replies with an error that may concern only the check
     "unresolved",  # a CNAME target has no address, or leads back to the published name
     "wrong-role",  # a Redis server works, but has another replication role than the required one
+    "primary",  # healthy: a Redis server is a primary; `Reason.detail` has its `PrimaryClaim`
     "presumed",  # the check has not failed, but those of most other websites on its server have
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
     "unsupported",  # the agent is a Go healthagent, whose list of checks cannot express this one
@@ -55,6 +56,7 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "service-error": "passes despite the error ",
     "unresolved": "does not resolve: ",
     "wrong-role": "the Redis server is a ",
+    "primary": "Redis primary with ",
     "presumed": "presumed down, as other websites on the server are failing",
     "not-checked": "not checked: ",
     "unsupported": "the Go healthagent cannot run this check",
@@ -103,7 +105,7 @@ class Reason(NamedTuple):
     @property
     def is_notice(self) -> bool:
         """Whether this reason accompanies a successful check, rather than explaining a failure."""
-        return self.kind in ("warning", "connect-only", "login-refused", "service-error")
+        return self.kind in ("warning", "connect-only", "login-refused", "service-error", "primary")
 
     @property
     def is_at_www_twin(self) -> bool:

@@ -33,6 +33,7 @@ _REASON_PHRASES: Mapping[ReasonKind, str] = {
     "service-error": "passes despite the error ",
     "unresolved": "does not resolve: ",
     "wrong-role": "the Redis server is a ",
+    "primary": "Redis primary with ",
     "presumed": "presumed down",
     "not-checked": "not checked: ",
     "unsupported": "the Go healthagent cannot run this check",

@@ -11,6 +11,7 @@ import trio
 
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
 from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, service_for_scheme
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
@@ -171,6 +172,42 @@ async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() 
         )
         assert (await wait_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
         assert await check_once(base, CheckContext(TrustStore())) == PASS_RESULT  # NOAUTH hides it
+
+
+async def test_only_a_promotion_of_the_running_redis_process_counts() -> None:
+    def monitor_of(server: ServiceServer, role: Role) -> Monitor:
+        return Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis", role=role)
+
+    async def claim_of(server: ServiceServer) -> PrimaryClaim:
+        result = await wait_message(monitor_of(server, "primary"), "Redis primary")
+        claim = PrimaryClaim.from_reason(result.reason)
+        assert claim is not None
+        return claim
+
+    async def follow(replica: ServiceServer, primary: ServiceServer) -> None:
+        await run_redis_cli(primary, "config", "set", "repl-diskless-sync-delay", "0")
+        await run_redis_cli(primary, "set", "key", "value")
+        await run_redis_cli(replica, "replicaof", "127.0.0.1", str(primary.port))
+        await wait_message(monitor_of(replica, "replica"), "success")
+
+    with running_server("redis") as first, running_server("redis") as second:
+        for server in (first, second):
+            assert (await claim_of(server)).promotion_offset == NOT_PROMOTED
+        await follow(second, first)
+        await run_redis_cli(second, "replicaof", "no", "one")
+        second_claim = await claim_of(second)
+        assert second_claim.promotion_offset > (await claim_of(first)).promotion_offset
+        await follow(first, second)
+        await run_redis_cli(first, "replicaof", "no", "one")
+        assert (await claim_of(first)).promotion_offset > second_claim.promotion_offset
+
+        await follow(second, first)
+        await run_redis_cli(second, "save")
+        second.stop()
+        second.start()  # It has a replica's snapshot, but no replicaof in its file.
+        restarted_claim = await claim_of(second)
+        assert restarted_claim.run_id != second_claim.run_id
+        assert restarted_claim.promotion_offset == NOT_PROMOTED
 
 
 async def test_pooler_that_reports_a_failed_database_is_down() -> None:

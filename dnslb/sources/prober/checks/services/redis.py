@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
 from dnslb.model.redaction import Scrubber
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
@@ -20,6 +22,9 @@ _ROLE_BY_REDIS_NAME = {b"master": "primary", b"slave": "replica", b"sentinel": "
 # A replica that has never had a link to a primary reports -1, or in old versions the Unix time.
 _NEVER_SYNCHRONIZED_RE = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
 _BULK_LENGTH_RE = re.compile(rb"\$(\d{1,5})")
+_RUN_ID_RE = re.compile(rb"^run_id:(\w{12})", re.MULTILINE)
+_INFO_NUMBER_RE = re.compile(rb"^(\w+):(-?\d{1,19})\b", re.MULTILINE)
+_LIST_LENGTH_RE = re.compile(rb"\*(\d{1,4})")
 
 
 async def exchange(session: Session) -> Reply:
@@ -55,7 +60,46 @@ async def _verify_role(session: Session) -> CheckResult:
         raise unexpected("Redis")
     if role != session.monitor.role:
         return CheckResult(False, Reason("wrong-role", f"{role}, not a {session.monitor.role}"))
+    if role == "primary":
+        return await _identify_primary(session)
     return await _verify_synchronized(session) if role == "replica" else PASS_RESULT
+
+
+async def _identify_primary(session: Session) -> CheckResult:
+    """Read the rest of a primary's reply to ROLE, and pass with its `PrimaryClaim`.
+
+    A Redis Cluster has a primary for each shard, so its nodes make no claim.
+    """
+    await session.read_line()  # the replication offset
+    if (replica_count := _LIST_LENGTH_RE.fullmatch(await session.read_line())) is None:
+        raise unexpected("Redis")
+    for _ in range(int(replica_count[1])):
+        await session.read_line()  # the number of fields
+        for _field in ("host", "port", "offset"):
+            await _read_string(session)
+    line = await _send_cmd(session, b"INFO")
+    if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
+        return _unavailable_result(line) or tolerated_error(
+            f"{_format_error_reply(session, line)}; without INFO, a second primary is published too"
+        )
+    info = await session.read(int(length_match[1]))
+    numbers = {name.decode(): int(value) for name, value in _INFO_NUMBER_RE.findall(info)}
+    if numbers.get("cluster_enabled") or (run_id := _RUN_ID_RE.search(info)) is None:
+        return PASS_RESULT
+    return CheckResult(
+        True, PrimaryClaim(run_id[1].decode(), _promotion_offset(numbers)).to_reason()
+    )
+
+
+def _promotion_offset(info: Mapping[str, int]) -> int:
+    """Return `PrimaryClaim.promotion_offset`, given the numbers in a primary's INFO.
+
+    Redis 7 also sets ``second_repl_offset`` when it starts as a primary from a snapshot. The offset
+    then counts only if this process, with its current ``run_id``, has received data as a replica.
+    """
+    if info.get("redis_version", 0) >= 7 and not info.get("total_net_repl_input_bytes"):
+        return NOT_PROMOTED
+    return max(info.get("second_repl_offset", NOT_PROMOTED), NOT_PROMOTED)
 
 
 async def _verify_synchronized(session: Session) -> CheckResult:

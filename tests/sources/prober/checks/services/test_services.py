@@ -271,7 +271,43 @@ REJECTED_LOGIN_EXCHANGE = (
     REDIS_PING_COMMAND,
     b"-NOAUTH no\r\n",
 )
-PRIMARY_EXCHANGE = (REDIS_ROLE_COMMAND, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+PRIMARY_ROLE_REPLY = b"*3\r\n$6\r\nmaster\r\n:0\r\n*1\r\n*3\r\n$1\r\na\r\n$4\r\n6379\r\n$1\r\n0\r\n"
+PRIMARY_PREAMBLE = (REDIS_ROLE_COMMAND, PRIMARY_ROLE_REPLY, b"*1\r\n$4\r\nINFO\r\n")
+
+
+def redis_info(fields: str) -> bytes:
+    info = "\r\n".join(["# Server", f"run_id:{'ab' * 20}", *fields.split(), ""]).encode()
+    return b"$%d\r\n%b\r\n" % (len(info), info)
+
+
+PRIMARY_EXCHANGE = (*PRIMARY_PREAMBLE, redis_info(""))
+
+
+@pytest.mark.parametrize(
+    ("info_reply", "message"),
+    [
+        (redis_info("redis_version:6.2.7 second_repl_offset:-1"), "never promoted"),
+        (redis_info("redis_version:6.2.7 second_repl_offset:15"), "promoted at offset 15"),
+        (
+            redis_info("redis_version:7.0.15 total_net_repl_input_bytes:9 second_repl_offset:15"),
+            "Redis primary with run ID abababababab, promoted at offset 15",
+        ),
+        (
+            redis_info("redis_version:7.0.15 total_net_repl_input_bytes:0 second_repl_offset:15"),
+            "never promoted",
+        ),
+        (redis_info("redis_version:7.0.15 cluster_enabled:1"), "success"),
+        (b"-NOPERM no\r\n", '"NOPERM no"; without INFO, a second primary is published too'),
+    ],
+    ids=["6-started", "6-promoted", "7-promoted", "7-restarted", "cluster", "refused"],
+)
+async def test_redis_primary_reports_its_promotion(info_reply: bytes, message: str) -> None:
+    server = ScriptedServer(REDIS_PING_COMMAND, b"+PONG\r\n", *PRIMARY_PREAMBLE, info_reply)
+    async with endpoints.run_endpoint(server) as port:
+        monitor = Monitor("tcp", HOST, port, service="redis", role="primary", timeout_s=TIMEOUT_S)
+        result = await http_check_paths.check_without_task(monitor)
+    assert result.healthy
+    assert result.message.endswith(message)
 
 
 def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple[bytes, ...]:

@@ -1,0 +1,151 @@
+"""A name with ``role = "primary"`` never gains a second Redis primary (`votes.md` 4.17)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+import pytest
+
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.primary_claim import PrimaryClaim
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.dual_stack import NAME, critical_kinds, published
+
+A, B, B6 = "192.0.2.1", "192.0.2.2", "2001:db8::2"
+REPLICA = Reason("wrong-role", "replica, not a primary")
+Role = PrimaryClaim | Reason | str
+"""A primary's claim, the reason of a failure, or a vote without any reason."""
+
+
+def new_sim(priorities: Mapping[str, int] = {A: 0, B: 0}) -> ControllerSim:
+    endpoints = (
+        Endpoint(Monitor("tcp", address, 6379, service="redis", role="primary"), address, priority)
+        for address, priority in priorities.items()
+    )
+    lb = replace(make_balancer(NAME, *endpoints, enough=1), role="primary")
+    return ControllerSim(settings(lb)).start()
+
+
+def report(sim: ControllerSim, roles: Mapping[str, Role], wait_s: float = 5) -> None:
+    votes, reasons = {}, {}
+    for index, monitor in enumerate(sim.status.monitors.monitors):
+        match roles[monitor.host]:
+            case PrimaryClaim() as claim:
+                votes[monitor.host], reasons[index] = "up", claim.to_reason()
+            case Reason() as reason:
+                votes[monitor.host], reasons[index] = "down", reason
+            case vote:
+                votes[monitor.host] = vote
+    for _ in range(int(wait_s // 5)):
+        for agent in sim.settings.agents:
+            sim.vote(agent, votes, reasons=reasons)
+        sim.wait(5, keep_fresh=False)
+
+
+def restart(sim: ControllerSim) -> ControllerSim:
+    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+@pytest.mark.parametrize("standby_priority", [0, 1])
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (PrimaryClaim("a"), PrimaryClaim("b", 900), B),
+        (PrimaryClaim("a", 500), PrimaryClaim("b", 900), B),
+        (PrimaryClaim("a", 900), PrimaryClaim("b", 500), A),
+        (PrimaryClaim("a", 900), PrimaryClaim("b"), A),
+        (PrimaryClaim("a"), PrimaryClaim("b"), A),
+    ],
+    ids=["switchover", "second switchover", "old primary", "restarted", "restarted replica"],
+)
+def test_last_promoted_or_else_the_published_primary_is_selected(
+    first: PrimaryClaim,
+    second: PrimaryClaim,
+    expected: str,
+    standby_priority: int,
+    should_restart: bool,
+) -> None:
+    sim = new_sim({B: 0, A: standby_priority})
+    report(sim, {A: first, B: REPLICA}, 10)
+    assert published(sim) == (A,)
+    if should_restart:
+        sim = restart(sim)
+    report(sim, {A: first, B: second}, 10)
+    assert (published(sim), sim.alert_kinds()) == ((expected,), [])
+    assert all(len(c.after.values) == 1 for plan in sim.applied_plans for c in plan.changes)
+
+
+def test_two_primaries_page_after_a_minute_until_one_is_demoted() -> None:
+    sim = new_sim()
+    roles = {A: PrimaryClaim("a"), B: PrimaryClaim("b")}
+    report(sim, roles, 55)
+    assert (published(sim), critical_kinds(sim)) == ((A,), set())
+    report(sim, roles, 15)
+    (alert,) = sim.status.attention
+    assert (alert.severity, alert.kind) == ("critical", "several-primaries")
+    assert alert.sentence == (
+        f"{NAME} has had several possible Redis primaries for over 60 s ({A}, {B}), so writes may "
+        f"be lost; dnslb has selected {A}"
+    )
+    view = sim.status.loadbalancers[NAME].endpoints[1]
+    assert view.reason.startswith("counts as down, because another server may be the real Redis")
+    report(sim, {**roles, B: REPLICA})
+    assert sim.alert_kinds() == []
+
+
+def test_promotion_is_noticed_although_no_vote_changes() -> None:
+    sim = new_sim()
+    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b")}, 10)
+    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b", 7)})
+    assert published(sim) == (B,)
+
+
+def test_new_process_adds_no_primary_until_the_published_one_has_a_result() -> None:
+    sim = new_sim()
+    report(sim, {A: PrimaryClaim("a", 900), B: REPLICA}, 10)
+    sim = restart(sim)
+    report(sim, {A: "unknown", B: PrimaryClaim("b", 500)}, 70)
+    assert published(sim) == (A,)
+    assert "several-primaries" in critical_kinds(sim)
+    report(sim, {A: Reason("refused"), B: PrimaryClaim("b", 500)})
+    assert published(sim) == (B,)
+
+
+def test_later_promotion_replaces_a_primary_whose_health_has_become_unknown() -> None:
+    sim = new_sim()
+    report(sim, {A: PrimaryClaim("a", 500), B: REPLICA}, 10)
+    report(sim, {A: "unknown", B: PrimaryClaim("b", 900)})
+    assert published(sim) == (B,)
+
+
+def test_two_published_primaries_without_a_promotion_both_stay() -> None:
+    sim = new_sim()
+    sim.publish(NAME, A, B)
+    sim.command("sync")
+    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b")}, 70)
+    assert (published(sim), critical_kinds(sim)) == ((A, B), {"several-primaries"})
+
+
+@pytest.mark.parametrize(
+    "roles",
+    [{B: PrimaryClaim("b"), B6: PrimaryClaim("b")}, {A: "up", B: "up"}],
+    ids=["two addresses of one server", "Redis Cluster"],
+)
+def test_these_are_no_conflict(roles: Mapping[str, Role]) -> None:
+    sim = new_sim(dict.fromkeys(roles, 0))
+    report(sim, roles, 70)
+    assert (published(sim), sim.alert_kinds()) == (tuple(roles), [])
+
+
+@pytest.mark.parametrize(("command", "target", "expected"), [("force-down", A, (B,)), ("force-up", B, (A, B))])
+def test_operator_overrules_the_choice(command, target, expected) -> None:
+    sim = new_sim()
+    roles = {A: PrimaryClaim("a", 900), B: PrimaryClaim("b")}
+    report(sim, roles, 10)
+    assert sim.command(command, target).ok
+    report(sim, roles)
+    assert published(sim) == expected
