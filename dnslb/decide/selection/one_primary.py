@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.votes import VoteTally
@@ -57,9 +57,13 @@ class PrimaryChooser:
         has_conflict = bool(losers) or len(run_ids) > 1
         self._time_conflict([*claimants, *unchecked] if has_conflict else (), context)
         overrides = zip(health.lb.endpoints, states.overrides, strict=False)
-        losers -= {e.address for e, override in overrides if override and override.kind == "force-up"}
+        losers -= {
+            e.address for e, override in overrides if override and override.kind == "force-up"
+        }
         losers |= {a for a, peers in states.followers.items() if losers.issuperset(peers)}
-        return [_superseded(c) if c.address in losers and not c.is_excluded else c for c in candidates]
+        return [
+            _superseded(c) if c.address in losers and not c.is_excluded else c for c in candidates
+        ]
 
     def _update_claims(self, health: BalancerHealth, votes: VoteTally) -> None:
         claims = {}

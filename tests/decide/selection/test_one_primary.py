@@ -141,7 +141,9 @@ def test_these_are_no_conflict(roles: Mapping[str, Role]) -> None:
     assert (published(sim), sim.alert_kinds()) == (tuple(roles), [])
 
 
-@pytest.mark.parametrize(("command", "target", "expected"), [("force-down", A, (B,)), ("force-up", B, (A, B))])
+@pytest.mark.parametrize(
+    ("command", "target", "expected"), [("force-down", A, (B,)), ("force-up", B, (A, B))]
+)
 def test_operator_overrules_the_choice(command, target, expected) -> None:
     sim = new_sim()
     roles = {A: PrimaryClaim("a", 900), B: PrimaryClaim("b")}
