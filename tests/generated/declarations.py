@@ -69,7 +69,9 @@ def discover_table_settings(scenario: Scenario, domain: str, directory: Path) ->
     if scenario.name_limit:
         is_total = scenario.name_limit == "max-names"
         settings[scenario.name_limit] = len(names) if is_total else largest_team(names)[1]
-    if scenario.publishes_early and names[0].when_all_down == "keep":
+    if names[0].when_all_down != "keep":
+        settings["publish-before-healthy"] = False
+    elif scenario.publishes_early:
         settings["publish-before-healthy"] = True
     return settings
 

@@ -152,7 +152,10 @@ class Scenario(CompactRepr):
     name_limit: str = ""
     """The key that limits every table to the names of the scenario, if any."""
     publishes_early: bool = False
-    """Whether the tables that keep their records in an outage set ``publish-before-healthy``."""
+    """Whether the tables that keep their records in an outage set ``publish-before-healthy``.
+
+    Otherwise they have the default. The other tables turn it off.
+    """
     lease_s: int = 0
     """The duration of the Kubernetes Lease for which the members compete; 0 if they use Raft."""
     warns_below: bool = False

@@ -96,6 +96,7 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
     "Policy.fallback_names": ("sorry.example.net",),
     "Policy.publishes_before_healthy": True,
     "Policy.overrides_wildcard": True,
+    "Policy.publishes_objects_early": True,
 }
 """For each field, a valid value other than the one in `example_pair`."""
 
@@ -121,6 +122,7 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
         "Monitor.hold": "stored digests lack it; it is in the monitor's id",
         "Policy.returns_at_once": "stored digests lack it",
         "Policy.keeps_ttl": "stored digests lack it",
+        "Policy.publishes_objects_early": "stored digests lack it",
     },
     "wire form": {
         "Monitor.dead_codes": "commands are never sent to agents",
@@ -143,6 +145,7 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
         "HttpOptions.confines_credentials": "derived: a [discover] table has credentials",
         "Policy.returns_at_once": "derived: up-after is not set",
         "Policy.keeps_ttl": "derived: ttl is not set",
+        "Policy.publishes_objects_early": "derived: publish-before-healthy is not set",
         "Policy.fallback_names": "derived: the host names in fallback",
     },
     "discovery": {

@@ -77,6 +77,7 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     templates = reader.read_templates(domain, lb_table, origin, errors_before)
     policy_fields = (flag.field_name for flag in NEW_NAME_KEYS.values())
     options = {field: limits.pop(field) for field in policy_fields if field in limits}
+    options["publishes_objects_early"] = "publishes_before_healthy" not in options
     templates = tuple(replace(lb, policy=replace(lb.policy, **options)) for lb in templates)
     if health_check_secrets(templates) or ClientCertificateKeys.client_crt.name in table:
         problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)

@@ -570,6 +570,7 @@ class NewNameKeys:
         False,
         "publish a new name's preferred addresses until one has passed its check, if it had no "
         "records",
+        "`true` for a name that a Kubernetes object declares, otherwise `false`",
     )
     overrides_wildcard = Flag[Any](
         "override-wildcard",

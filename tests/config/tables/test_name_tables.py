@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dnslb.config.digests import digest_parts
@@ -106,3 +108,17 @@ def test_only_credentials_confine_the_redirects_of_a_table(loader, tmp_path, is_
     config = loader.load(f'{TABLE_HEADER}{FROM_LINE}headers = {{ X-Key = "{value}" }}')
     (pattern,) = config.name_tables[0].templates[0].sources[0].patterns
     assert pattern.monitor.http.confines_credentials == is_secret
+
+
+@pytest.mark.parametrize(
+    ("setting", "for_object", "for_file"),
+    [("", True, False), ("true", True, True), ("false", False, False)],
+)
+def test_only_names_of_objects_are_published_before_healthy_by_default(
+    loader, setting, for_object, for_file
+):
+    line = setting and f"publish-before-healthy = {setting}"
+    config = loader.load(f'[discover."apps.example.org"]\nfrom = "/etc/names.json"\n{line}')
+    [template] = config.name_tables[0].templates
+    lbs = (replace(template, declared_by=((label, "source"),)) for label in ("Ingress a/b", ""))
+    assert [lb.publishes_before_healthy for lb in lbs] == [for_object, for_file]

@@ -27,8 +27,10 @@ def priorities_by_address(loader, endpoints):
 )
 def test_second_check_inherits_the_priority_of_its_standby(loader, endpoints, priority):
     assert priorities_by_address(loader, endpoints) == {
-        **dict.fromkeys(("192.0.2.1", "2001:db8::1"), {0}),
-        **dict.fromkeys(("192.0.2.2", "2001:db8::2"), {priority}),
+        "192.0.2.1": {0},
+        "2001:db8::1": {0},
+        "192.0.2.2": {priority},
+        "2001:db8::2": {priority},
     }
     assert standby_warnings(loader, endpoints) == []
 
@@ -42,8 +44,10 @@ def test_address_without_a_server_name_inherits_its_own_priority(loader):
     "endpoints",
     [
         CONTRADICTION,
-        '"http://{web}/replica", { monitor = "http://{web1}/primary", priority = 1 }, '
-        '{ monitor = "http://{web2}/primary", priority = 2 }',
+        (
+            '"http://{web}/replica", { monitor = "http://{web1}/primary", priority = 1 }, '
+            '{ monitor = "http://{web2}/primary", priority = 2 }'
+        ),
     ],
     ids=["explicit priority", "ordered last resorts"],
 )

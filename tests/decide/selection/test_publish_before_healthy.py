@@ -41,7 +41,12 @@ def failing_sim(sim):
     return sim
 
 
-def test_it_is_off_by_default():
+def test_new_ingress_is_published_by_default():
+    table = make_name_table(FRA_SOURCE, STANDBY_URL, policy=Policy(publishes_objects_early=True))
+    assert failing_sim(ControllerSim(settings(name_tables=(table,)))).dns(WEB) == (IP_A, IP_B)
+
+
+def test_it_can_be_turned_off():
     assert failing_sim(new_sim(is_enabled=False)).dns(WEB) == ()
 
 

@@ -141,7 +141,7 @@ def test_common_mistakes_are_explained_by_kubectl_describe(platform: Platform) -
     platform.wait_event("http-302", "CheckFailed", "redirect to https://login", "dnslb/path")
     platform.wait_event("http-401", "CheckFailed", "HTTP 401", "dnslb/path", "without a login")
     platform.wait_event("http-404", "CheckFailed", "path /)", "HTTP 404", "dnslb/path")
-    platform.wait_event("http-503", "CheckFailed", "HTTP 503", "ready pods", "not published")
+    platform.wait_event("http-503", "CheckFailed", "HTTP 503", "ready pods", f"DNS has {IP_A}")
     platform.wait_event("tls", "CheckFailed", "certificate", "TLS Secret")
     platform.wait_event("taken", "Refused", "belongs to another namespace")
     platform.wait_event("old", "Held", "records that dnslb did not create")
