@@ -245,6 +245,8 @@ class ObstacleTracker:
             released_values = self._abandoned_values(copy, bounds)
             if exemptions.holdable_values:
                 released_values |= self._credible_failures(copy, bounds, values_by_copy[copy])
+                if not has_shrunk:
+                    released_values |= self._replaced_values(copy, bounds) - exemptions.held_values
             exemptions.holdable_values -= released_values
             exemptions.held_values -= released_values
             if exemptions.holdable_values:
@@ -284,6 +286,28 @@ class ObstacleTracker:
             )
             < cutoff
         }
+
+    def _replaced_values(self, copy: ProviderCopy, bounds: PublicationBounds) -> set[str]:
+        """Return the removed addresses, if a healthy new one has taken the place of each.
+
+        They must not be held. A process that started later cannot tell which addresses are new.
+        """
+        entries = copy.balancer.entries_by_server.values()
+        removed = [e for e in entries if not e.is_listed and e.listing_changed_at > LONG_AGO]
+        replaced = set()
+        for is_ipv4 in (True, False):
+            old = [entry for entry in removed if entry.is_ipv4 == is_ipv4]
+            removed_at = max((entry.listing_changed_at for entry in old), default=NEVER)
+            new_count = sum(
+                entry.is_ipv4 == is_ipv4
+                and entry.listing_changed_at >= removed_at > copy.balancer.blind_spots.all.end
+                and not entry.override_kind
+                and bounds.required_from.get(entry.value, NEVER) <= self._ground_truth.now()
+                for entry in copy.balancer.listed_entries
+            )
+            if new_count >= len(old):
+                replaced |= {entry.value for entry in old}
+        return replaced
 
     def _credible_failures(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]

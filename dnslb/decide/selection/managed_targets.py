@@ -39,7 +39,7 @@ class ManagedTargets:
         self._failed_mono_by_name: dict[str, dict[str, float]] = {}
 
     def configure(self, balancers: Collection[Balancer]) -> None:
-        """Find the targets that are among ``balancers``, or are served by one of their wildcards."""
+        """Find the targets that one of ``balancers`` serves, possibly as a wildcard."""
         cnames = [balancer.lb for balancer in balancers if balancer.lb.policy.is_cname]
         by_name = group_by(balancers, lambda b: plain_name(b.lb.name)) if cnames else {}
         self._balancers_by_name = {
@@ -74,7 +74,9 @@ class ManagedTargets:
             if endpoint.monitor.host != target or not _has_failed(index, tally):
                 continue
             failed_mono = times[target] = old_times.get(target, now_mono)
-            until_mono = max(_excused_until(b, failed_mono, tally, outages) for b in targets[target])
+            until_mono = max(
+                _excused_until(b, failed_mono, tally, outages) for b in targets[target]
+            )
             if now_mono + lb.policy.down_after_s < until_mono:
                 health.excused_indexes += (index,)
         return now_mono + _RECHECK_S if times else math.inf
@@ -105,7 +107,9 @@ def _excused_until(
     """Return until when the failover of ``target`` may explain a failure; -inf if it cannot."""
     lb = target.lb
     states = address_states(lb.endpoints, [tally.states[i] for i in target.health.own_indexes])
-    passing = [e for e in lb.endpoints if states[e.address] == UP and e.address not in target.excluded]
+    passing = [
+        e for e in lb.endpoints if states[e.address] == UP and e.address not in target.excluded
+    ]
     standby_priority = max((endpoint.priority for endpoint in passing), default=-math.inf)
     primaries = {e.address for e in lb.endpoints if e.priority < standby_priority}
     if not primaries:
