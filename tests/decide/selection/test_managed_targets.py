@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import critical_kinds, endpoints_of
-from tests.decide.selection.test_cname import WWW, cname_lb
 
+WWW = "www.example.org"
 POOL, SORRY = "pool.example.org.", "sorry.example.net."
 PRIMARY, STANDBY = "192.0.2.1", "192.0.2.2"
 
 
 def start(*targets: str, pool_name: str = "pool.example.org", **policy: object) -> ControllerSim:
     pool = make_balancer(pool_name, *endpoints_of([PRIMARY], [STANDBY]), ttl=120)
-    www = cname_lb({target: priority for priority, target in enumerate(targets)}, **policy)
+    endpoints = (
+        cname_endpoint(WWW, Endpoint(Monitor("tcp", target, 80), target, priority), target)
+        for priority, target in enumerate(targets)
+    )
+    www = make_balancer(WWW, *endpoints, record="CNAME", **policy)
     sim = ControllerSim(settings(pool, www)).start()
     sim.vote_all("up")
     sim.wait(20)

@@ -15,6 +15,7 @@ from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 URL = "https://www.example.org:8443/a"
 LOGIN_URL = "https://login.example.com"
 REASONS_BY_MESSAGE = {
+    "Redis primary with run ID ab, never promoted": Reason("primary", "run ID ab, never promoted"),
     "dial tcp 192.0.2.1:80: i/o timeout": Reason("other", "dial tcp 192.0.2.1:80: i/o timeout"),
     "connection refused": Reason("refused"),
     "timed out after 1 s": Reason("timeout", " after 1 s"),
