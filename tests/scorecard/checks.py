@@ -147,8 +147,8 @@ class ModelledChecks(FakeCheckBackend):
         request.due_at = at + delay_s if done_at is None else servers.event_at + done_at
         if monitor.protocol != "tcp":
             self._update_idle_connection(request, state)
-            if state == "up" and servers.limiter_name:
-                # dnslb may need the usual status to recognize a limiter's.
+            if state == "up":
+                # dnslb needs the status to recognize a limiter's, and to try OPTIONS.
                 request.result = _http_result(monitor, HTTPStatus.OK.value)
 
     def _send(self, request: _Request, at: float) -> int | None:

@@ -5,6 +5,7 @@
   it, and a failed server would return to DNS; see `scheduling.websites`.
 - ``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
   does it return with that server, whose own health is there too; see `scheduling.sample`.
+  It also has what `scheduling.options_requests` has learned.
 
 Both are stored by URL, so they also carry over from the detection to the detected check.
 """

@@ -54,6 +54,10 @@ server {{
     proxy_pass http://127.0.0.1:{app}; proxy_cache pages; proxy_cache_valid 200 1s;
     proxy_cache_use_stale http_503; add_header X-Cached $upstream_cache_status;
   }}
+  location = / {{
+    proxy_pass http://127.0.0.1:{app}/front; proxy_cache pages; proxy_cache_valid 200 1h;
+    add_header X-Cached $upstream_cache_status;
+  }}
   location /limited {{ limit_req zone=slow; proxy_pass http://127.0.0.1:{app}; }}
   location /too-many {{ return 429; }}
   location /broken {{ limit_req zone=fast; limit_req_status 429; proxy_pass http://unix:gone; }}
@@ -165,6 +169,19 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(
     assert not report.reasons
     ((_, _, message),) = (await check_endpoints_once(balancers_for(monitor))).origin_findings
     assert "is a stale copy from a cache" in message
+
+
+async def test_options_gets_past_the_cache_of_a_front_page(nginx_site):
+    monitor = replace(nginx_site.monitor("web", "/"), expect=OK_RANGES, kind="website")
+    async with running_prober(monitor) as (prober, reports):
+        assert not (await reports.wait_for(lambda _: prober.counts.passed_count >= 6)).origins
+        (nginx_site.directory / "down/front").touch()
+        report = await reports.wait_for(lambda report: report.votes[0] == DOWN)
+        assert str(report.reasons[0]) == "HTTP 503 for OPTIONS /"
+        assert (await http.check(monitor)).origin_sign == "cache"
+        (nginx_site.directory / "down/front").unlink()
+        await reports.wait_for(lambda report: report.votes[0] == UP)
+    assert not (await check_endpoints_once(balancers_for(monitor))).origin_findings
 
 
 async def test_page_that_turns_into_a_file_is_reported(nginx_site: NginxSite) -> None:

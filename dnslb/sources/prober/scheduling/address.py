@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from dnslb.model.votes.health import DOWN
+from dnslb.sources.prober.scheduling.method_choice import MethodChoice
 from dnslb.sources.prober.scheduling.probe import EARLY_TIMER_MARGIN_S, NEVER, Lane, Probe
 from dnslb.sources.prober.scheduling.request_budget import RequestBudget
 from dnslb.sources.prober.scheduling.sample import Sample
@@ -38,6 +39,7 @@ class Address:
 
     def __init__(self, should_yield: Callable[[], bool]) -> None:
         self.budget = RequestBudget()
+        self.methods = MethodChoice()
         self.samples: list[Sample] = []
         self.released: Probe | None = None
         """The check that got the last turn."""
@@ -114,10 +116,21 @@ class Address:
     def record_start(self, probe: Probe, now: float) -> None:
         if probe.vote.state not in FAILING_STATES:
             probe.was_prompted = probe in self._prompted
+        sample = self._sample_by_probe.get(probe)
+        method = self.methods.choose(probe, sample, now, is_routine=self._is_routine(probe, now))
+        probe.sends_options = method == "OPTIONS"
         for lane in self._lanes:
             lane.pop(probe, None)
-        if sample := self._sample_by_probe.get(probe):
+        if sample:
             sample.record_start(probe, now)
+
+    def _is_routine(self, probe: Probe, now: float) -> bool:
+        """Return whether a check only repeats a pass, and nothing waits for its result."""
+        vote = probe.vote
+        if vote.state != "up" or vote.is_unverified or self.budget.has_recent_rejection(now):
+            return False
+        is_requested = any(probe in lane for lane in (self._decisive, self._prompted, self.queue))
+        return not (is_requested or probe.is_result_required or probe.lacks_first_result)
 
     def wake(self, now: float) -> None:
         """Look for a check at the next turn, because something has changed."""

@@ -25,6 +25,7 @@ from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.limiter_rules import BAN_STATUSES
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.address import Address
+from dnslb.sources.prober.scheduling.options_requests import WebsiteOptions, may_use_options
 from dnslb.sources.prober.scheduling.probe import EARLY_TIMER_MARGIN_S, NEVER, Probe
 from dnslb.sources.prober.scheduling.sample import Sample
 from dnslb.sources.prober.scheduling.turn_costs import size_budget
@@ -62,7 +63,7 @@ class Addresses:
         websites = [probe for probe in probes if self._needs_turns(probe)]
         for probe in probes:
             if not self._needs_turns(probe):
-                probe.website = None  # A reload can change the kind of a check.
+                probe.website = probe.options = None  # A reload can change the kind of a check.
         self._ports = dict(group_by((p for p in probes if is_port_check(p.monitor)), _host_port))
         old_addresses, self.by_host = self.by_host, {}
         old_websites, self._websites_by_key = self._websites_by_key, {}
@@ -77,6 +78,7 @@ class Addresses:
                 website = self._websites_by_key.get(key) or old_websites.get(key)
                 probe.website = website or Website(key, address.budget, self._memory)
                 self._websites_by_key[key] = probe.website
+            self._assign_options(host_probes)
             address.set_samples(self._assign_samples(address, host_probes, old_samples), now)
         self._busy = dict.fromkeys(self.by_host.values())
         _link_siblings(websites)
@@ -101,6 +103,17 @@ class Addresses:
             return False
         self._banning_hosts.add(host)
         return True
+
+    def _assign_options(self, websites: Sequence[Probe]) -> None:
+        """Let the websites of an address send OPTIONS, unless ``options-path`` already does."""
+        covered_names = {probe.monitor.host_header for probe in filter(_is_options_check, websites)}
+        for probe in websites:
+            monitor = probe.monitor
+            is_covered = monitor.host_header in covered_names
+            if is_covered or probe.is_http_candidate or not may_use_options(monitor):
+                probe.options = None
+            elif probe.options is None:
+                probe.options = WebsiteOptions(self._memory.working, website_key(monitor))
 
     def _assign_samples(
         self,
@@ -153,6 +166,16 @@ class Addresses:
         address.wake(now)
         self._busy[address] = None
         return address
+
+    def interpret(
+        self, probe: Probe, result: CheckResult, now: float, *, was_connected: bool
+    ) -> CheckResult | None:
+        """Return what a result means for its probe; None if another check has to show that."""
+        if probe.options is None:
+            # A reload may have added ``options-path`` while OPTIONS was in flight.
+            return None if probe.sends_options else result
+        methods = self.by_host[probe.monitor.host].methods
+        return methods.interpret(probe, result, now, was_connected=was_connected)
 
     def record_end(self, probe: Probe, now: float) -> None:
         if self.by_host[probe.monitor.host].has_work:

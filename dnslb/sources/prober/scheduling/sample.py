@@ -36,6 +36,7 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import REFUSED
+from dnslb.sources.prober.scheduling.options_requests import Method
 from dnslb.sources.prober.scheduling.probe import IN_FLIGHT, NEVER, NEW_FAILURE_S, Lane, Probe
 from dnslb.sources.prober.scheduling.server_load import EXTRA_CHECKS_MAX, ServerLoad
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, TRANSITIONS, VoteState
@@ -80,6 +81,7 @@ class Sample:
         self._results: deque[Probe | None] = deque(maxlen=SAMPLE_COUNT)
         self._passes_in_a_row = SETTLING_PASS_COUNT
         self._sampled_at = NEVER
+        self._last_failed_method: Method = "GET"
 
         # The websites that have failed with the server, or so recently that they may have.
         self._failed = Lane()
@@ -117,6 +119,12 @@ class Sample:
         self.load.record_start(website)
         if self._is_expected_to_work(website, website.vote.value):
             self._sampled_at = now
+
+    @property
+    def failed_method(self) -> Method | None:
+        """The request with which the server has failed, or may have; None if it seems to work."""
+        is_settled = not self.is_down and self._passes_in_a_row >= SETTLING_PASS_COUNT
+        return None if is_settled else self._last_failed_method
 
     def urgent_check(self, now: float, stalled_s: float, *, may_be_limited: bool) -> Probe | None:
         """Return the website that should get the address's next turn, if a question is open."""
@@ -159,7 +167,10 @@ class Sample:
 
     def _expected_to_work(self) -> list[Probe]:
         available = filter(_is_available, self._websites)
-        return [w for w in available if self._is_expected_to_work(w, w.vote.value)]
+        websites = [w for w in available if self._is_expected_to_work(w, w.vote.value)]
+        if self.failed_method == "OPTIONS":  # A cache may answer for the others.
+            return [w for w in websites if w.options and w.options.has_passed] or websites
+        return websites
 
     def _pick(self, websites: Sequence[Probe], now: float) -> Probe | None:
         """Return a website whose check is waiting anyway, or else the least recently checked."""
@@ -203,6 +214,7 @@ class Sample:
         """Act on a port check's result, and return the websites whose vote that has changed."""
         has_closed = is_port_down and not self.is_port_down
         if has_closed:
+            self._last_failed_method = "GET"
             for website in [w for w in self._failed if w.vote.changed_at < self._passed_at]:
                 if not self.is_down:
                     self._mark_broken(website)  # The server still worked after that failure.
@@ -297,6 +309,7 @@ class Sample:
 
     def _count_failure(self, website: Probe, now: float) -> None:
         self._passes_in_a_row = 0
+        self._last_failed_method = "OPTIONS" if website.sends_options else "GET"
         # A check that a failure elsewhere has prompted is no random pick, and would make a few
         # broken websites look like most. It counts only if it continues the sample's own failures.
         if not website.was_prompted or (self._results and self._results[-1] is not None):

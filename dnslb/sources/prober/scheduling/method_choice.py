@@ -1,0 +1,119 @@
+"""Chooses between GET and OPTIONS for the website checks of one address, and reads the result.
+
+`options_requests.py` says when OPTIONS counts.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.sources.prober.limiter_rules import BAN_STATUSES
+from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.options_requests import (
+    REFUSAL_GAP_S,
+    Method,
+    WebsiteOptions,
+    classify,
+)
+from dnslb.sources.prober.scheduling.probe import NEVER, Probe
+from dnslb.sources.prober.scheduling.sample import Sample
+
+_FAILURE_DETAIL = " for OPTIONS /"
+
+
+class MethodChoice:
+    """Lets the methods alternate, for each website and within a sample."""
+
+    def __init__(self) -> None:
+        self._was_last_options = False
+        self._next_trial_at = -NEVER
+        # When a website that had passed OPTIONS has refused it, the others may do so too.
+        self._paused_until = -NEVER
+
+    def choose(
+        self, probe: Probe, sample: Sample | None, now: float, *, is_routine: bool
+    ) -> Method:
+        """Return the method of a check that starts now.
+
+        A check ``is_routine`` unless something waits for its result.
+        """
+        if (options := probe.options) is None:
+            return "GET"
+        required, options.next_method = options.next_method, None
+        if options.is_failing:
+            return "OPTIONS"
+        if required is not None:
+            return required
+        failed_method = sample.failed_method if sample else None
+        if options.has_passed and _may_confirm_options_failure(probe, failed_method):
+            options.next_method = "GET"  # Otherwise a long outage would displace all of those.
+            return "OPTIONS"
+        if not is_routine or failed_method is not None or now < self._paused_until:
+            return "GET"
+        may_send = options.is_usable(now) and (options.has_passed or now >= self._next_trial_at)
+        follows_options = probe.sends_options or (sample is not None and self._was_last_options)
+        self._was_last_options = may_send and not follows_options
+        if self._was_last_options and not options.has_passed:
+            self._next_trial_at = now + REFUSAL_GAP_S  # A pass lifts this.
+        return "OPTIONS" if self._was_last_options else "GET"
+
+    def interpret(
+        self, probe: Probe, result: CheckResult, now: float, *, was_connected: bool
+    ) -> CheckResult | None:
+        """Return what a result means for the website; None if a GET has to show that."""
+        if (options := probe.options) is None or result.healthy is None:
+            return result
+        if not probe.sends_options:
+            options.record_get(result, was_redirected=probe.request_count > 1)
+            if result.healthy and probe.peer_saw_failure and options.has_passed:
+                _follow_up(probe, options, "OPTIONS", now)  # Agents do not report the method.
+            return result
+        if not was_connected or result.reason.kind.startswith("certificate"):
+            return result
+        if _may_be_ban(probe, options, result, now):
+            return CheckResult(False, Reason("status", status=result.http_status))
+        return self._interpret_answer(probe, options, result, now)
+
+    def _interpret_answer(
+        self, probe: Probe, options: WebsiteOptions, result: CheckResult, now: float
+    ) -> CheckResult | None:
+        answer = classify(result)
+        if answer == "pass" and not options.has_passed:
+            self._next_trial_at = now
+        elif answer in ("refusal", "unclear") and options.has_passed:
+            self._paused_until = now + REFUSAL_GAP_S
+        options.record_answer(answer, now)
+        if options.is_failing:
+            return CheckResult(
+                False, result.reason._replace(detail=result.reason.detail + _FAILURE_DETAIL)
+            )
+        if not options.has_passed:
+            self._next_trial_at = now + REFUSAL_GAP_S
+        elif options.front_page is not None:
+            return options.front_page
+        _follow_up(probe, options, "GET", now)
+        return None
+
+
+def _may_confirm_options_failure(probe: Probe, failed_method: Method | None) -> bool:
+    """Return whether OPTIONS has just failed for another website here, or on another server."""
+    if probe.vote.state not in ("up", "unknown"):
+        return False
+    others = (other.options for other in (*probe.siblings, *probe.other_family))
+    fails_elsewhere = probe.is_result_required and any(o and o.is_failing for o in others)
+    return failed_method == "OPTIONS" or fails_elsewhere
+
+
+def _may_be_ban(probe: Probe, options: WebsiteOptions, result: CheckResult, now: float) -> bool:
+    """Return whether a limiter may have answered for a failed website, which must stay down."""
+    status = result.http_status
+    if not options.is_failing or status not in BAN_STATUSES or probe.website is None:
+        return False
+    has_lasted = probe.website.is_rejected and probe.website.has_outlasted_patience(now)
+    return status == HTTPStatus.TOO_MANY_REQUESTS or not has_lasted
+
+
+def _follow_up(probe: Probe, options: WebsiteOptions, method: Method, now: float) -> None:
+    options.next_method = method
+    probe.require_check(now)
