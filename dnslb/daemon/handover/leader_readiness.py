@@ -4,7 +4,8 @@ A follower does neither, so without this test a missing script or an outdated ke
 after the leader has failed. The other members poll the warning, and the leader sends it.
 
 Becoming the leader proves nothing: a key may be able to write the marker but not the names. So a
-leader keeps testing each provider whose last test failed.
+leader keeps testing each provider whose last test failed. After a start or a reload, it also tests
+every name once at a provider whose reads do not show a missing permission.
 """
 
 from __future__ import annotations
@@ -96,17 +97,17 @@ class LeaderReadinessMonitor:
         ]
 
     async def _test_providers(self) -> None:
-        """Test each provider that is due; on the leader, only those whose last test failed."""
+        """Test each provider that is due; on the leader, only those that are in doubt."""
         settings = self._context.settings()
         is_leader = self._context.is_leader()
-        if is_leader and not self._errors:
+        if is_leader and not any(map(self._is_in_doubt, self._context.bundles_by_provider)):
             return
         names_by_provider: dict[str, set[str]] = {}
         for name in settings.names_with_templates:
             names_by_provider.setdefault(settings.provider_of(name).name, set()).add(name)
         self._errors = {p: e for p, e in self._errors.items() if p in names_by_provider}
         for provider, names in names_by_provider.items():
-            if is_leader and provider not in self._errors:
+            if is_leader and not self._is_in_doubt(provider):
                 continue
             bundle = self._context.bundles_by_provider.get(provider)
             access_test = self._access_tests.setdefault(provider, ProviderAccessTest())
@@ -122,6 +123,15 @@ class LeaderReadinessMonitor:
                     self._errors[provider] = errors[-FAILED_ROUNDS_MIN:]
             else:
                 self._errors.pop(provider, None)
+
+    def _is_in_doubt(self, provider: str) -> bool:
+        """Return whether the leader's own work does not show that it may update every name."""
+        bundle = self._context.bundles_by_provider.get(provider)
+        access_test = self._access_tests.get(provider)
+        has_passed = access_test is not None and access_test.has_passed
+        return provider in self._errors or bool(
+            bundle and bundle.permits_by_name and not has_passed
+        )
 
     def _is_provider_failure_reported(self) -> bool:
         """Return whether another alert may explain a failed test, such as a general outage."""

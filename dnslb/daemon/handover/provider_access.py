@@ -1,4 +1,4 @@
-"""Tests whether a follower could update all names at a DNS provider. No record is changed.
+"""Tests whether a member could update all names at a DNS provider. No record is changed.
 
 A sweep tests the permission to write every name. It is spread over rounds of limited size, because
 the followers share the provider's rate limit with the leader. It does not move past a failure, so
@@ -41,6 +41,8 @@ class ProviderAccessTest:
         # The names that the sweep has yet to test, as an ordered set.
         self._pending: dict[str, None] = {}
         self._is_reloaded = False
+        self.has_passed = False
+        """Whether every name has passed since the start or the last reload."""
         self._next_sweep_mono = -math.inf
         self._next_read_mono = -math.inf
         self._next_round_mono = -math.inf
@@ -48,6 +50,7 @@ class ProviderAccessTest:
     def restart(self) -> None:
         """Make all tests due. Those that have failed, or have yet to run, stay first."""
         self._is_reloaded = True
+        self.has_passed = False
 
     @property
     def is_due(self) -> bool:
@@ -75,6 +78,7 @@ class ProviderAccessTest:
         except ProviderError:
             self._next_round_mono = now_mono + interval_s
             raise
+        self.has_passed |= not (self._pending or self._is_reloaded)
 
     def _update_pending(self, names: Collection[str], now_mono: float) -> None:
         """Forget the names that are no longer configured, and start a sweep if one is due."""

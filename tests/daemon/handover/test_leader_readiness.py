@@ -56,6 +56,7 @@ class Member:
         self.write_delay_s = 0.0
         self.permission_tests: list[tuple[str, list[str]]] = []
         self.is_leader = False
+        self.permits_by_name = False
         self.has_receiver_by_peer: dict[str, bool | None] = {}
         self.shown_alerts: list[StatusAlert] = []
         self.bundles = {"": ProviderBundle(self, raw_provider=self, is_watched=True)}
@@ -343,6 +344,24 @@ async def test_leader_makes_no_reads_of_its_own(member: Member, autojump_clock: 
         member.is_leader = True
         await trio.sleep(10 * CHECK_INTERVAL_S)
         assert member.read_count == 0
+
+
+async def test_leader_tests_each_name_once_if_only_that_shows_its_permission(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    member.is_leader = member.permits_by_name = True
+    member.bundles[""] = ProviderBundle(member, raw_provider=member)
+    async with member.running():
+        await trio.sleep(2 * PERMISSION_TEST_INTERVAL_S)
+        assert member.permission_tests == [("example.org", ["www.example.org"])]
+        member.names.append("api.example.org")
+        member.write_error = "the policy omits api.example.org"
+        await member.reload()
+        await trio.sleep(METERED_READ_INTERVAL_S + CHECK_INTERVAL_S)
+        assert member.warning.endswith("cannot update DNS: the policy omits api.example.org")
+        member.write_error = ""
+        await member.reload()
+        assert not member.warning
 
 
 async def test_hosted_service_is_read_rarely(member: Member, autojump_clock: MockClock) -> None:
