@@ -183,6 +183,7 @@ class ZonePlanner:
                 (data["value"],) = edit.values
             else:
                 data["values"] = list(edit.values)
+            self._adapter.restore_attributes(edit)
             self._adapter.adjust_record_data(edit, data)
             name = relative_name(edit.key.name, self._zone)
             record = Record.new(desired_zone, name, data, source=self._provider, lenient=True)

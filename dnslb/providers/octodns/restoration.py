@@ -33,7 +33,9 @@ def restoring_edits(
             lost_values = lost_values.intersection(edit.values) - left_values if can_add else set()
         if edit.values and lost_values:
             ttl = min(record.ttl for record in edit.old_rrs)
-            edits.append(RRsetEdit(edit.key, (), ttl, tuple(sorted(lost_values))))
+            attributes = tuple((r.value, r.attributes) for r in edit.old_rrs if r.attributes)
+            values = tuple(sorted(lost_values))
+            edits.append(RRsetEdit(edit.key, (), ttl, values, edit.proxied, attributes))
     return edits
 
 

@@ -37,22 +37,6 @@ class ProviderSpec:
     """Whether the class has to store ownership markers."""
 
 
-RecordAttributes = Mapping[str, Any]
-"""The API fields of one record that are not visible in DNS, such as its comment."""
-
-
-class RecordMetadata(msgspec.Struct, frozen=True):
-    """The extra data that a service stores with the records of one name, and deletes with them.
-
-    A worker exits after one read or write, so the daemon keeps this data to restore it when a
-    withdrawn address recovers.
-    """
-
-    attributes: Mapping[str, RecordAttributes] = {}
-    """The attributes of each record, by address."""
-    proxied: bool = False
-
-
 class ZoneHints(msgspec.Struct, frozen=True):
     """Hints that help a worker to choose among several zones of one name."""
 
@@ -76,8 +60,6 @@ class ReadZoneTask(msgspec.Struct, frozen=True, tag="ReadZone"):
 
     zone: str
     names: frozenset[str]
-    metadata: Mapping[str, RecordMetadata] = {}
-    """The record metadata from earlier reads, by name."""
     hints: ZoneHints = ZoneHints()
     wants_ttl_min: bool = False
     """Whether to look up the zone's own minimum TTL, which may take another API call."""
@@ -138,11 +120,9 @@ class UnreviewedVersion(msgspec.Struct, frozen=True):
 
 
 class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
-    """The result of `ReadZoneTask`: the zone's records and their metadata."""
+    """The result of `ReadZoneTask`: the zone's records."""
 
     contents: ZoneContents
-    metadata: Mapping[str, RecordMetadata] = {}
-    """The metadata sent with `ReadZoneTask`, updated from this read."""
     calls: int = 0
     """The number of HTTP requests that the provider class made for this task."""
     zone_id: str = ""

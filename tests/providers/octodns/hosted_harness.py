@@ -8,6 +8,7 @@ import os
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
@@ -26,7 +27,8 @@ from tests.conformance.provider import (
     TOKEN,
     ZONE,
     address_rrset,
-    write_rrsets,
+    apply_plan,
+    plan_for,
 )
 from tests.doubles.hosted.api import API_TOKEN, INNER_ZONE, FakeHostedApi, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -62,6 +64,8 @@ class HostedHarness(Generic[A]):
         self.api = api
         self.settings = settings
         self.sleep_durations_s = sleep_durations_s
+        self._stored_attributes: dict[RRsetKey, dict[str, str]] = {}
+        self._stored_proxied: dict[str, bool] = {}
         self.restart()
         for record_set in INITIAL_RRSETS:
             api.put_rrset(*record_set.key, max(record_set.ttl, api.ttl_min), record_set.values)
@@ -90,7 +94,12 @@ class HostedHarness(Generic[A]):
         self.api.put_rrset(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     async def read(self) -> ZoneReading:
-        return await self.provider.read(ZONE, MANAGED_NAMES)
+        """Read the zone, and store what the controller would for the records' return."""
+        reading = await self.provider.read(ZONE, MANAGED_NAMES)
+        for key, attributes in reading.attributes.items():
+            self._stored_attributes.setdefault(key, {}).update(attributes)
+            self._stored_proxied[key.name] = key.name in reading.proxied
+        return reading
 
     async def publish(self, name: str, *addresses: str, ttl: int = 60) -> None:
         """Make ``addresses`` the only ones at ``name``, in one write."""
@@ -104,7 +113,16 @@ class HostedHarness(Generic[A]):
             )
             if new_rrset != current_by_key.get(key):
                 desired_by_key[key] = new_rrset
-        await write_rrsets(self.provider, desired_by_key, MANAGED_NAMES)
+        plan = plan_for(await self.read(), desired_by_key)
+        changes = tuple(
+            replace(
+                change,
+                proxied=self._stored_proxied.get(name),
+                attributes=tuple(self._stored_attributes.get(change.key, {}).items()),
+            )
+            for change in plan.changes
+        )
+        await apply_plan(self.provider, replace(plan, changes=changes))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.api.put_rrset(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))

@@ -13,7 +13,6 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.caches import SPARE_ENTRIES_MAX
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_default_settings
@@ -190,6 +189,7 @@ async def test_cloudflare_records_keep_their_own_attributes(
         IP_2: old_fields_by_content[IP_2]
     }
     assert [call.method for call in cloudflare_harness.api.writes] == ["DELETE"]
+    cloudflare_harness.restart()
     await cloudflare_harness.publish(WWW, IP_1)
     assert cloudflare_harness.api.fields_at(WWW, *field_names) == {
         IP_1: old_fields_by_content[IP_1]
@@ -199,18 +199,6 @@ async def test_cloudflare_records_keep_their_own_attributes(
         **old_fields_by_content,
         IP_3: (60, None, [], {}),
     }
-
-
-async def test_attributes_of_former_names_are_forgotten(
-    cloudflare_harness: HostedHarness[Cloudflare],
-) -> None:
-    cloudflare_harness.api.add(WWW, IP_1, ttl=60, comment="web")
-    await cloudflare_harness.read()
-    known_metadata = cloudflare_harness.provider.service.memory_of(ZONE).metadata_by_name
-    former_names = [f"n{index}.{ZONE}" for index in range(SPARE_ENTRIES_MAX + 1)]
-    known_metadata |= dict.fromkeys(former_names, known_metadata[WWW])
-    await cloudflare_harness.read()
-    assert {WWW, *former_names} - known_metadata.keys() == {former_names[0]}
 
 
 async def test_cloudflare_standby_inherits_the_attributes(
@@ -453,6 +441,7 @@ async def test_hetzner_records_keep_their_comments(service_host: Host[Hetzner]) 
     harness.api.rrsets_by_key["www", "A"]["records"] = records
     await harness.publish(WWW, IP_2, ttl=30)
     assert harness.api.rrsets_by_key["www", "A"]["records"] == records[1:]
+    harness.restart()
     await harness.publish(WWW, IP_1, IP_2)
     assert harness.api.rrsets_by_key["www", "A"]["records"] == records
 

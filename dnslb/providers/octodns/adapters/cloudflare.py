@@ -7,15 +7,14 @@ still decides which records to create, update and delete; the adapter corrects e
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
-from dnslb.providers.octodns.adapters.common.adapter import Adapter
-from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
+from dnslb.providers.octodns.adapters.common.adapter import Adapter, ApiAttributes
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
 AUTO_TTL_API_VALUE = 1
@@ -31,6 +30,7 @@ class CloudflareAdapter(Adapter):
         super().__init__(octodns_provider)
         self._records: dict[str, ApiRecord] = {}
         """The A, AAAA and CNAME records at managed names, by id; kept up to date during a write."""
+        self._proxied_names: set[str] = set()
         self._paused_zone_ids: set[str] = set()
         self._original_request = self.patch_method(octodns_provider, "_try_request", self._request)
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
@@ -39,18 +39,15 @@ class CloudflareAdapter(Adapter):
     def add_hidden_details(
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
-        by_name: dict[str, list[ApiRecord]] = {}
         for record in self.provider.zone_records(zone):
             if record.get("type") in MANAGED_RTYPES:
                 name = absolute_name(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
                 if name in names:
                     self._records[record["id"]] = {**record, "name": name}
-                    by_name.setdefault(name, []).append(record)
-        for name, records in by_name.items():
-            by_address = {_address(record): _attributes(record) for record in records}
-            # One proxied record makes Cloudflare proxy all addresses of the name.
-            is_proxied = any(record.get("proxied") for record in records)
-            self.remember_attributes(name, by_address, is_proxied)
+                    self.attributes[name, _address(record)] = _attributes(record)
+                    if record.get("proxied"):
+                        # One proxied record makes Cloudflare proxy all addresses of the name.
+                        self._proxied_names.add(name)
         zone_id = self.provider.zones.get(zone.name, {}).get("id")
         return replace(
             contents,
@@ -63,14 +60,13 @@ class CloudflareAdapter(Adapter):
     def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         name = edit.key.name
         if edit.proxied and not any(record["name"] == name for record in self._records.values()):
-            attributes = self.metadata.get(name, RecordMetadata()).attributes
-            self.metadata[name] = RecordMetadata(attributes, proxied=True)
+            self._proxied_names.add(name)
         if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
             # Remove the "Auto" TTL flag, or octoDNS would keep it and ignore the configured TTL.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
     def _is_proxied(self, name: str) -> bool:
-        return name in self.metadata and self.metadata[name].proxied
+        return name in self._proxied_names
 
     def _request(self, method: str, path: str, **options: Any) -> Any:
         request_body = options.get("data") or {}
@@ -91,7 +87,7 @@ class CloudflareAdapter(Adapter):
     def _create_record(self, path: str, body: ApiRecord) -> Any:
         name = body["name"]
         new_record = {key: value for key, value in body.items() if key not in _ATTRIBUTE_FIELDS}
-        new_record |= self.attributes_of(name, _address(body)) or {}
+        new_record |= _attributes(self.attributes_of(name, _address(body)) or {})
         if self._is_proxied(name):
             new_record |= {"proxied": True, "ttl": AUTO_TTL_API_VALUE}
         response = self._original_request("POST", path, data=new_record)
@@ -109,7 +105,8 @@ class CloudflareAdapter(Adapter):
             new_fields["content"] = body["content"]
             if (attributes := self.attributes_of(record["name"], _address(body))) is not None:
                 defaults = {"comment": "", "tags": [], "settings": _disabled_settings(record)}
-                new_fields |= {key: defaults[key] for key in _attributes(record)} | dict(attributes)
+                new_fields |= {key: defaults[key] for key in _attributes(record)}
+                new_fields |= _attributes(attributes)
         patch = {key: value for key, value in new_fields.items() if record.get(key) != value}
         record |= patch
         return self._original_request("PATCH", path, data=patch) if patch else None
@@ -131,7 +128,8 @@ def _address(record: ApiRecord) -> str:
     return address_of(content, record["type"]) or content
 
 
-def _attributes(record: ApiRecord) -> RecordAttributes:
+def _attributes(record: Mapping[str, Any]) -> ApiAttributes:
+    """Return a record's attributes, without those that only the native provider stores."""
     return {key: record[key] for key in _ATTRIBUTE_FIELDS if record.get(key)}
 
 

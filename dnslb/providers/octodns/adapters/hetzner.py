@@ -36,22 +36,20 @@ class HetznerAdapter(Adapter):
                 "configure dnslb to write to its primary server"
             )
         blockers_by_name = dict(contents.refused)
-        comments_by_name: dict[str, dict[str, dict[str, str]]] = {}
         for rrset in self._rrsets:
             name = self._absolute_name(rrset.name)
             if name not in names or rrset.type not in MANAGED_RTYPES:
                 continue
             for record in rrset.records:
                 address = address_of(record.value, rrset.type) or record.value
-                attributes = {"comment": record.comment} if record.comment else {}
-                comments_by_name.setdefault(name, {})[address] = attributes
+                self.attributes[name, address] = (
+                    {"comment": record.comment} if record.comment else {}
+                )
             if (rrset.protection or {}).get("change"):
                 blockers_by_name[name] = Blocker(
                     f"{name} {rrset.type} is protected against changes at Hetzner",
                     "disable the protection of that RRset",
                 )
-        for name, by_address in comments_by_name.items():
-            self.remember_attributes(name, by_address)
         return replace(contents, refused=blockers_by_name)
 
     def _absolute_name(self, name: str) -> str:

@@ -9,18 +9,21 @@ patches individual methods of one instance. It relies on the internals of the ve
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from typing import Any, ClassVar, TypeVar
 
+import msgspec
+
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
+from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.octodns.class_loader import class_defining_apply
 from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.installation import install_command
-from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata, ZoneHints
+from dnslb.providers.octodns.worker_protocol import ZoneHints
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
-WITHDRAWN_MAX = 100
-"""The maximum number of withdrawn addresses per name whose record attributes are remembered."""
+ApiAttributes = Mapping[str, Any]
+"""The API fields of one record that are not visible in DNS, such as its comment."""
 _PERMANENT_STATUSES = DENIED_STATUSES | {400, 422}
 """The HTTP statuses after which a retry cannot succeed."""
 T = TypeVar("T")
@@ -34,8 +37,8 @@ class Adapter:
 
     def __init__(self, octodns_provider: Any) -> None:
         self.provider = octodns_provider
-        self.metadata: dict[str, RecordMetadata] = {}
-        """The metadata of current and withdrawn records, by name."""
+        self.attributes: dict[tuple[str, str], ApiAttributes] = {}
+        """By name and value, the attributes of the present records and of those to be restored."""
         self.special_records: set[SpecialRecord] = set()
         """The records that `plain_records` has kept from the class."""
         self.accepts_gap = False
@@ -65,7 +68,7 @@ class Adapter:
     def add_hidden_details(
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
-        """Return ``contents`` plus the details that the provider class hides; update `metadata`.
+        """Return ``contents`` plus the details that the provider class hides; set `attributes`.
 
         ``zone`` is the octodns.zone.Zone that the instance has just populated.
         """
@@ -109,19 +112,17 @@ class Adapter:
         """
         self.patch_method(owner, lookup_method_name, lambda *_, **__: None)
 
-    def remember_attributes(
-        self, name: str, by_address: Mapping[str, RecordAttributes], is_proxied: bool = False
-    ) -> None:
-        """Store the attributes of the addresses in ``by_address``.
+    def with_attributes(self, record: ServiceRecord) -> ServiceRecord:
+        """Return a record that was just read with its attributes, which the controller stores."""
+        if (attributes := self.attributes_of(record.name, record.value)) is None:
+            return record
+        return replace(record, attributes=msgspec.json.encode(attributes, order="sorted").decode())
 
-        The stored attributes of withdrawn addresses are kept.
-        """
-        if not by_address:
-            return
-        attrs = self.metadata.get(name, RecordMetadata()).attributes
-        old_attrs = [item for item in attrs.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
-        self.metadata[name] = RecordMetadata({**dict(old_attrs), **by_address}, is_proxied)
+    def restore_attributes(self, edit: RRsetEdit) -> None:
+        """Take the stored attributes of the records that ``edit`` adds again."""
+        for value, text in edit.attributes:
+            self.attributes.setdefault((edit.key.name, value), msgspec.json.decode(text))
 
-    def attributes_of(self, name: str, address: str) -> RecordAttributes | None:
+    def attributes_of(self, name: str, address: str) -> ApiAttributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""
-        return self.metadata.get(name, RecordMetadata()).attributes.get(address)
+        return self.attributes.get((name, address))
