@@ -77,8 +77,9 @@ def discover_table_settings(scenario: Scenario, domain: str, directory: Path) ->
 
 
 def file_labels(scenario: Scenario, name: Name) -> dict[str, str]:
-    """Return the labels that declare a name. Without a namespace, it would merge with any."""
-    return {"name": name.fqdn} | ({"namespace": name.team} if _has_intruders(scenario) else {})
+    """Return the labels that declare a name. A file shares it only with the namespace it names."""
+    has_namespace = name.source == "mixed" or _has_intruders(scenario)
+    return {"name": name.fqdn} | ({"namespace": name.team} if has_namespace else {})
 
 
 def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
