@@ -47,6 +47,7 @@ def test_flag_list_and_table_forms_are_equivalent(loader: ConfigLoader) -> None:
         "www.example.org",
         (make_endpoint("http://192.0.2.1:80"), make_endpoint("tcp://[2001:db8::1]:443")),
         Policy(returns_at_once=True, keeps_ttl=True),
+        has_own_interval=False,
     )
     urls_toml = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
     flag_value = "www.example.org=http://192.0.2.1:80,tcp://[2001:db8:0::1]:443"
@@ -66,6 +67,7 @@ def test_bare_address_gets_an_auto_detected_check(loader: ConfigLoader) -> None:
         detection_checks(servers),
         Policy(returns_at_once=True, keeps_ttl=True),
         visits=checks_before_detection(servers),
+        has_own_interval=False,
     )
     bare_addresses_toml = '["192.0.2.1", "[2001:DB8::1]"]'
     mixed_endpoints_toml = '[{ address = "192.0.2.1" }, "2001:db8::1"]'

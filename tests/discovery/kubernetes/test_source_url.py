@@ -52,7 +52,7 @@ def test_url_gives_the_objects_and_the_check(
 ) -> None:
     (parsed_source,) = read_sources(url, {}, {})
     assert parse_url(parsed_source.place) == expected_source
-    assert [template.monitor.url for template in parsed_source.patterns] == [monitor]
+    assert [template.monitor.secret_url for template in parsed_source.patterns] == [monitor]
 
 
 def test_priority_applies_to_the_endpoints_and_keeps_what_was_discovered() -> None:
