@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import assert_never
 
-from dnslb.api.text import and_more
+from dnslb.api.server_names import server_labels
+from dnslb.api.text import and_more, join_limited
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
-from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, FailureCause
+from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, FailureCause, Reason
 from dnslb.model.grouping import group_pairs
+from dnslb.model.names import plain_name
 
 _FAILURES_SHOWN_MAX = 3
 
@@ -71,7 +73,32 @@ def describe_detection_failure(name: str, results: Iterable[DetectionResult]) ->
     )
 
 
+def describe_https_failures(
+    name: str, failures: Sequence[DetectionResult], server_by_address: Mapping[str, str]
+) -> str:
+    """Return a sentence that says on which servers HTTPS fails, and why."""
+    servers = join_limited(server_labels([failure.host for failure in failures], server_by_address))
+    reasons = "; ".join(dict.fromkeys(str(failure.problem) for failure in failures))
+    return f"HTTPS for {plain_name(name)} fails on {servers}: {reasons}"
+
+
+def describe_untrusted(
+    name: str, notices: Sequence[tuple[str, Reason]], server_by_address: Mapping[str, str]
+) -> str:
+    """Return a sentence that says which servers pass unverified, and why."""
+    servers = join_limited(server_labels([address for address, _ in notices], server_by_address))
+    reasons = "; ".join(
+        dict.fromkeys(notice.detail or str(Reason("certificate-name")) for _, notice in notices)
+    )
+    return (
+        f"{plain_name(name)} is checked over HTTPS without verifying the certificate of {servers} "
+        f"({reasons}), and without credentials"
+    )
+
+
+HTTPS_ADVICE = "serve HTTPS with a valid certificate on every server"
 CA_ADVICE = 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
+UNTRUSTED_ADVICE = f"install a valid certificate for this name on the servers, or {CA_ADVICE}"
 _CERTIFICATE_ADVICE = {
     "certificate-name": "install a certificate for this name on the servers, or set server-name to "
     "a name in their certificate",

@@ -277,6 +277,20 @@ def member_messages(cluster: ClusterView) -> list[messages.Member]:
 # ----------------------------------------------------------------------------------- endpoints
 
 
+def detected_check_messages(status: Status) -> Iterator[messages.DetectedCheck]:
+    for name, stored in sorted(status.auto_checks.items()):
+        check = stored.check
+        if check.protocol in ("https", "http", "tcp"):  # Not while ``learn`` detects it again.
+            yield {
+                "lb": name,
+                "protocol": check.protocol,
+                "port": check.port,
+                "status": check.status,
+                "redirect": check.leads_to,
+                "unverified": check.unverified,
+            }
+
+
 def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> messages.Endpoint:
     message: messages.Endpoint = {
         "lb": lb,

@@ -7,8 +7,11 @@ from collections.abc import Mapping
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.notices import with_notice
 from tests.decide.controller_sim import ControllerSim
 from tests.reasons import decode_reasons
 
@@ -17,6 +20,10 @@ REFUSED_MESSAGE = "connection refused"
 CLOSED_MESSAGE = "closed since the last page"
 REOPENED_MESSAGE = "reopened since the last page"
 REDIRECT_MESSAGE = "redirects to https"
+UNTRUSTED = "untrusted "
+"""Precedes an https response whose certificate covers the name, but is rejected."""
+OTHER_NAME = "other name "
+"""Precedes an https response whose certificate is for another name."""
 ResponsesByHost = Mapping[str, tuple[str, str]]
 
 
@@ -27,12 +34,38 @@ def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) ->
     return LoadBalancer(name, auto_checks.checks, lb_policy, visits=auto_checks)
 
 
+def _response_to(monitor: Monitor, responses: tuple[str, str]) -> str:
+    return responses[monitor.protocol == "http" or monitor.port == 80]
+
+
+def _notice_of_pass(monitor: Monitor, responses: tuple[str, str]) -> Reason | None:
+    response = _response_to(monitor, responses)
+    code = response.rpartition(" ")[2]
+    status = int(code) if code.isdigit() else 200
+    reason = Reason("other", status=status)
+    if monitor.protocol == "https" and response.startswith(UNTRUSTED):
+        reason = Reason("untrusted", "the certificate was rejected: it is self-signed", status)
+    elif monitor.protocol == "https" and response.startswith(OTHER_NAME):
+        reason = Reason("untrusted-name", status=status)
+    reason = with_notice(monitor, CheckResult(True, reason)).reason
+    return reason if reason.is_notice else None
+
+
 def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     """Return a check's message for a server with these https and http responses; "" if it passes.
 
     A number is a status code.
     """
-    response = responses[monitor.protocol == "http" or monitor.port == 80]
+    response = _response_to(monitor, responses)
+    if (
+        monitor.protocol == "https"
+        and response.startswith(OTHER_NAME)
+        and monitor.unverified != "any"
+    ):
+        return "certificate: it is for another host name"
+    if monitor.protocol == "https" and response.startswith(UNTRUSTED) and not monitor.unverified:
+        return "certificate: it is self-signed and not trusted"
+    response = response.removeprefix(UNTRUSTED).removeprefix(OTHER_NAME)
     if response == REDIRECT_MESSAGE:
         return ""
     if response == CLOSED_MESSAGE:
@@ -59,6 +92,11 @@ def report_responses(
     }
     votes = bytes(DOWN if text else UP for text in messages_by_index.values())
     reasons_by_index = {i: text for i, text in messages_by_index.items() if text}
+    notices = {
+        i: notice
+        for i, monitor in enumerate(monitors.monitors)
+        if votes[i] == UP and (notice := _notice_of_pass(monitor, responses_by_host[monitor.host]))
+    }
     https_redirects = frozenset(
         i
         for i, monitor in enumerate(monitors.monitors)
@@ -74,7 +112,7 @@ def report_responses(
                     votes,
                     now.mono,
                     now.wall,
-                    reasons=decode_reasons(reasons_by_index),
+                    reasons=decode_reasons(reasons_by_index) | notices,
                     via=via,
                     https_redirects=https_redirects,
                 )

@@ -38,7 +38,7 @@ class FirstResults:
         return describe(monitor.host, self.limiter_status(monitor))
 
     async def run(self, monitor: Monitor, context: CheckContext) -> None:
-        if monitor in self._websites:
+        if monitor in self._websites or monitor.unverified:
             await self._check_website(monitor, context)
             return
         async with self._slots:

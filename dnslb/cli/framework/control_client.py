@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,6 +15,8 @@ import trio
 
 from dnslb.api.codec import BODY_BYTES_MAX
 from dnslb.api.version import PREFIX
+from dnslb.config.config import Config
+from dnslb.config.load import socket_directories
 from dnslb.errors import CommandRefused, LocalError
 
 REQUEST_TIMEOUT_S = 40.0
@@ -32,6 +35,18 @@ class ControlResponse(NamedTuple):
 
     body: Any
     headers: Mapping[str, str]
+
+
+def find_socket(config: Config) -> Path:
+    """Return the path of the running daemon's control socket.
+
+    The daemon may run as another user, whose default socket directory differs from ours.
+    """
+    if config.is_control_socket_explicit:
+        return config.control_socket
+    default_path = config.control_socket
+    fallbacks = (directory / default_path.name for directory in socket_directories(os.environ))
+    return next((path for path in (default_path, *fallbacks) if os.path.exists(path)), default_path)
 
 
 async def call_control_api(socket: Path, path: str, body: object = None) -> ControlResponse:

@@ -32,6 +32,7 @@ from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult, template_endpoint
+from dnslb.model.checks.check_failure_reason import CERTIFICATE_ERROR_KINDS
 from dnslb.model.grouping import group_pairs
 from dnslb.model.sanitize_text import to_printable
 
@@ -86,7 +87,10 @@ def findings_of(survey: SurveyedName) -> list[Finding]:
     if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
         problem = _describe_no_website(survey.name, web_result.detections)
         problem += f". {UDP_ADVICE}" if survey.has_no_service else ""
-        if web_result.auto_check is not None:
+        problems = (result.problem for result in web_result.detections if result.problem)
+        if any(reason.kind in CERTIFICATE_ERROR_KINDS for reason in problems):
+            problem += ". Until then, dnslb tries HTTPS without verifying the certificate"
+        elif web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
         return [Finding("warning", problem), *limiters]
     return [*_website_findings(survey, web_result, web_result.auto_check), *limiters]

@@ -7,7 +7,6 @@ change can be released, whatever happens in between (`guard.md` 4.6).
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -19,9 +18,8 @@ import trio
 from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
 from dnslb.api.text import join_limited, plural
 from dnslb.api.version import STALE_HEADER
-from dnslb.cli.framework.control_client import DaemonNotRunning, call_control_api
+from dnslb.cli.framework.control_client import DaemonNotRunning, call_control_api, find_socket
 from dnslb.config.config import Config
-from dnslb.config.load import socket_directories
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -102,7 +100,7 @@ async def fetch_apply_advice(config: Config, changes: Sequence[NetChange]) -> st
     """Return advice on getting the running leader to make these changes, or None if no daemon
     responds.
     """
-    socket_path = _find_socket(config)
+    socket_path = find_socket(config)
     with trio.move_on_after(ADVICE_TIMEOUT_S), suppress(CommandRefused, LocalError):
         status: Status = (await call_control_api(socket_path, "/status")).body
         _check_leader(status)
@@ -125,18 +123,6 @@ async def fetch_apply_advice(config: Config, changes: Sequence[NetChange]) -> st
     return None
 
 
-def _find_socket(config: Config) -> Path:
-    """Return the path of the running daemon's control socket.
-
-    The daemon may run as another user, whose default socket directory differs from ours.
-    """
-    if config.is_control_socket_explicit:
-        return config.control_socket
-    default_path = config.control_socket
-    fallbacks = (directory / default_path.name for directory in socket_directories(os.environ))
-    return next((path for path in (default_path, *fallbacks) if os.path.exists(path)), default_path)
-
-
 async def fetch_leader_changes(
     config: Config, *, to_write: bool = False
 ) -> tuple[Status, list[Change]]:
@@ -145,7 +131,7 @@ async def fetch_leader_changes(
     Raises `DnslbError` if no daemon is running or there is no usable leader. With ``to_write``, a
     daemon in dry-run mode is rejected too.
     """
-    socket_path = _find_socket(config)
+    socket_path = find_socket(config)
     try:
         status: Status = (await call_control_api(socket_path, "/status")).body
     except DaemonNotRunning as error:
@@ -172,7 +158,7 @@ async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] 
         return changes
     if (pause_message := _describe_blocking_pause(changes, status)) is not None:
         raise CommandRefused(f"nothing was changed: {pause_message}")
-    socket_path = _find_socket(config)
+    socket_path = find_socket(config)
     held_changes = [change for change in rows if change["state"] == "held"]
     _fail_if_rejected(held_changes, (await call_control_api(socket_path, "/overrides")).body)
     queued_ids = [change["id"] for change in held_changes]
@@ -310,7 +296,7 @@ async def explain_plan_difference(
     config: Config, local_changes: Sequence[NetChange], daemon_changes: Sequence[NetChange]
 ) -> str:
     """Return the likely reason why the leader's plan differs from ours, with advice."""
-    socket_path = _find_socket(config)
+    socket_path = find_socket(config)
     status: Status = (await call_control_api(socket_path, "/status")).body
     if status["gate"] is not None:
         return f"it is not updating DNS yet ({status['gate']})"

@@ -31,6 +31,7 @@ from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
+from dnslb.model.balancers.auto_checks import UNDETECTED, StoredAutoCheck
 from dnslb.model.balancers.discovered_names import describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -108,7 +109,7 @@ def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
 
 
 def _redetect_check(command: Command, context: CommandContext) -> AcceptedCommand:
-    """Discard a name's auto-detected check, so that it is detected from the current responses."""
+    """Discard a name's auto-detected check, so that it is detected from new responses."""
     subject = require_one_argument(command, "the name of one load balancer")
     name = parse_qualified_name(subject)
     lbs = resolve_load_balancers(subject, context)
@@ -120,7 +121,10 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
     message = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    return AcceptedCommand((remove_rows(auto_checks=auto_lbs),), message)
+    # With a new generation, every agent starts new checks, which have no earlier votes.
+    generations = {lb: context.balancers[lb].lb.auto_checks.generation + 1 for lb in auto_lbs}
+    rows = {lb: StoredAutoCheck(UNDETECTED, generation=n) for lb, n in generations.items()}
+    return AcceptedCommand((update_rows(auto_checks=rows),), message)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:

@@ -22,11 +22,11 @@ from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 
 NEIGHBOURS_MAX = 20
-_SCHEDULE_FIELDS = ("interval_s", "kind")
-"""The fields that decide when a check runs, but neither what it requests nor what passes."""
+_SCHEDULE_FIELDS = ("interval_s", "kind", "unverified", "usual_statuses")
+"""The fields with which a check keeps its votes: when it runs, and what detection adds to it."""
 _schedule_of = attrgetter(*_SCHEDULE_FIELDS)
 without_schedule = attrgetter(*(f.name for f in fields(Monitor) if f.name not in _SCHEDULE_FIELDS))
-"""Returns a monitor's key, which stays the same when only its interval or kind changes."""
+"""Returns a monitor's key, which stays the same when only those fields change."""
 
 
 class _NamesByAddress:
@@ -192,8 +192,11 @@ class MonitorList:
         def unique_id(wire_id: str, monitor: Monitor) -> str:
             login = monitor.password and monitor.password.source
             is_confined = monitor.http is not None and monitor.http.confines_credentials
+            settings: tuple[object, ...]
             settings = (monitor.greeting_s, login, is_confined, monitor.has_own_expect)
-            return f"{wire_id}-{digest_of(settings, 4).hex()}" if any(settings) else wire_id
+            settings += (monitor.unverified, monitor.usual_statuses)
+            has_settings = any(settings) or monitor.usual_statuses is not None
+            return f"{wire_id}-{digest_of(settings, 4).hex()}" if has_settings else wire_id
 
         return tuple(
             wire_id if counts[wire_id] == 1 else unique_id(wire_id, monitor)

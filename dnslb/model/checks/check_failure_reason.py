@@ -29,6 +29,9 @@ ReasonKind = Literal[
     "connect-only",
     "login-refused",  # healthy, but a MySQL server refuses the check's login
     "service-error",  # healthy, but a service replies with an error that may concern only the check
+    "response",  # healthy, with a status that detection needs, and no rejected certificate
+    "untrusted",  # healthy, but the certificate was rejected, although it covers the host name
+    "untrusted-name",  # healthy, but the certificate does not cover the host name
     "unresolved",  # a CNAME target has no address, or leads back to the published name
     "wrong-role",  # a Redis server works, but has another replication role than the required one
     "primary",  # healthy: a Redis server is a primary; `Reason.detail` has its `PrimaryClaim`
@@ -54,6 +57,9 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "login-refused": "the server rejects the health check's login; dnslb retries the login "
     "every 5 minutes",
     "service-error": "passes despite the error ",
+    "response": "HTTP {status}",
+    "untrusted": "passes unverified: ",
+    "untrusted-name": "passes unverified: the certificate is for another host name",
     "unresolved": "does not resolve: ",
     "wrong-role": "the Redis server is a ",
     "primary": "Redis primary with ",
@@ -61,6 +67,14 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "not-checked": "not checked: ",
     "unsupported": "the Go healthagent cannot run this check",
 }
+
+CERTIFICATE_ERROR_KINDS: frozenset[ReasonKind] = frozenset(
+    {"certificate", "certificate-name", "certificate-expired"}
+)
+UNTRUSTED_KINDS: frozenset[ReasonKind] = frozenset({"untrusted", "untrusted-name"})
+_NOTICE_KINDS: frozenset[ReasonKind] = UNTRUSTED_KINDS | {
+    "warning", "connect-only", "login-refused", "service-error", "primary", "response",
+}  # fmt: skip
 
 FailureCause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]
 """A recognized cause of a failed health check.
@@ -95,7 +109,7 @@ class Reason(NamedTuple):
     It includes any leading separator, such as ": ".
     """
     status: int = 0
-    """The HTTP status code, for ``status`` and ``external-redirect``."""
+    """The HTTP status code, for ``status``, ``external-redirect`` and a website's notices."""
     leads_to: str = ""
     """The scheme and authority that an ``external-redirect`` points to; see `is_at_www_twin`."""
     redirected_to: str = ""
@@ -105,7 +119,7 @@ class Reason(NamedTuple):
     @property
     def is_notice(self) -> bool:
         """Whether this reason accompanies a successful check, rather than explaining a failure."""
-        return self.kind in ("warning", "connect-only", "login-refused", "service-error", "primary")
+        return self.kind in _NOTICE_KINDS
 
     @property
     def is_at_www_twin(self) -> bool:

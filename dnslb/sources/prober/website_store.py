@@ -1,13 +1,9 @@
 """Remembers across restarts what the prober has learned about each website.
 
-- ``STATE-DIR/usual-statuses.json`` has the status code that it usually returns. Without that, a
-  limiter's 429 or 403 after a restart would look like that of a website that has always returned
-  it, and a failed server would return to DNS; see `scheduling.websites`.
-- ``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
-  does it return with that server, whose own health is there too; see `scheduling.sample`.
-  It also has what `scheduling.options_requests` has learned.
-
-Both are stored by URL, so they also carry over from the detection to the detected check.
+``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
+does it return with that server, whose own health is there too; see `scheduling.sample`. It also has
+what `scheduling.options_requests` has learned. The values are stored by URL, so they carry over
+from the detection to the detected check.
 """
 
 from __future__ import annotations
@@ -57,9 +53,14 @@ class WebsiteStore(Generic[T]):
         await self._file.run(lambda: self._values, _SAVE_DELAY_S)
 
 
-def open_usual_statuses(directory: Path | None) -> WebsiteStore[int]:
+def read_former_statuses(directory: Path | None) -> dict[str, int]:
+    """Return each website's usual status as release 0.12 stored it.
+
+    It applies until the website's detected check has `Monitor.usual_statuses`.
+    """
     consequence = "a server that rejects the checks when dnslb starts may pass as healthy"
-    return WebsiteStore(directory and directory / STATUSES_FILE_NAME, dict[str, int], consequence)
+    file = StateFile[dict[str, int]](directory and directory / STATUSES_FILE_NAME, log, consequence)
+    return file.read(dict[str, int], _FILE_BYTES_MAX) or {}
 
 
 def open_working_websites(directory: Path | None) -> WebsiteStore[bool]:

@@ -17,7 +17,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
-from dnslb.model.checks.monitor import CheckKind, Monitor, ProxyVersion
+from dnslb.model.checks.monitor import CheckKind, Monitor, ProxyVersion, Unverified
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.checks.service_protocols import Role, Service
 from dnslb.model.cname import CnameCheck
@@ -86,6 +86,9 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
     has_default_host: bool = False
     expect: tuple[int, ...] = (200, 299)
     has_own_expect: bool = False
+    unverified: Unverified = ""
+    usual_statuses: tuple[int, ...] | None = None
+    generation: int = 0
     http: WireHttp | None = None
     service: Service | None = None
     send: str = ""
@@ -115,6 +118,9 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             has_default_host=monitor.has_default_host,
             expect=monitor.expect,
             has_own_expect=monitor.has_own_expect,
+            unverified=monitor.unverified,
+            usual_statuses=monitor.usual_statuses,
+            generation=monitor.generation,
             http=None if monitor.http is None else WireHttp.of(monitor.http, index_by_ca),
             service=monitor.service,
             send=monitor.send,
@@ -142,6 +148,9 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             has_default_host=self.has_default_host,
             expect=self.expect,
             has_own_expect=self.has_own_expect,
+            unverified=self.unverified,
+            usual_statuses=self.usual_statuses,
+            generation=self.generation,
             http=None if self.http is None else self.http.to_options(cas),
             service=self.service,
             send=self.send,

@@ -17,10 +17,8 @@ from dnslb.model.balancers.auto_checks import (
     detection_checks,
     detection_result,
     expand_check,
-    is_weaker,
     template_endpoint,
     with_auto_checks,
-    works_for_majority,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
@@ -172,35 +170,6 @@ def test_detected_tcp_check_probes_only_the_port() -> None:
     assert check_urls(template_endpoint(NAME, "2001:db8::1"), AutoCheck("tcp", 443)) == [
         "tcp://[2001:db8::1]:443"
     ]
-
-
-@pytest.mark.parametrize(
-    ("new_check", "old_check", "should_be_weaker"),
-    [
-        (AutoCheck("http", 80), AutoCheck("https", 443), True),
-        (AutoCheck("https", 443, 404), AutoCheck("https", 443), True),
-        (AutoCheck("https", 443, leads_to="https://sorry.example"), AutoCheck("https", 443), True),
-        (AutoCheck("tcp", 443), AutoCheck("http", 80), True),
-        (AutoCheck("https", 443), AutoCheck("http", 80), False),
-        (AutoCheck("http", 80, 404), AutoCheck("tcp", 80), False),
-        (AutoCheck("https", 443), AutoCheck("https", 443, 404), False),
-    ],
-)
-def test_check_that_accepts_a_former_failure_is_weaker(
-    new_check: AutoCheck, old_check: AutoCheck, should_be_weaker: bool
-) -> None:
-    assert is_weaker(new_check, old_check) is should_be_weaker
-
-
-def test_check_is_common_if_most_servers_pass_it() -> None:
-    https_check = AutoCheck("https", 443)
-    assert works_for_majority(
-        https_check,
-        detection_results(a=("200", "200"), b=("200", "200"), c=(CONNECTION_REFUSED_ERROR, "200")),
-    )
-    assert not works_for_majority(
-        https_check, detection_results(a=("200", "200"), b=(CONNECTION_REFUSED_ERROR, "200"))
-    )
 
 
 def test_detection_failure_lists_each_response_and_next_step() -> None:

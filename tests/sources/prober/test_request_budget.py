@@ -310,15 +310,33 @@ def test_website_that_has_always_returned_an_accepted_status_passes(status):
 
 
 @pytest.mark.parametrize("status", [403, 429])
-def test_rejection_does_not_pass_after_a_restart(status):
-    memory = WebsiteMemory({}, {})
-    sim = GuardedSim(1, check=API, memory=memory)
-    sim.status_by_host[A] = 404
-    sim.started()
-    restarted_sim = GuardedSim(1, check=API, memory=memory)
-    restarted_sim.status_by_host[A] = status
-    assert UP not in restarted_sim.run(300).ever_reported(sim.pages)
-    assert restarted_sim.reported(sim.pages) == {DOWN}
+@pytest.mark.parametrize("is_upgrade", [False, True], ids=["detected", "former-file"])
+def test_rejection_does_not_pass_after_a_restart(status, is_upgrade):
+    former = {f"{A}:443 GET s0.example.org/": 404} if is_upgrade else {}
+    usual = None if is_upgrade else (404,)
+    sim = GuardedSim(1, check=API, memory=WebsiteMemory(former, {}), usual_statuses=usual)
+    sim.status_by_host[A] = status
+    assert UP not in sim.run(300).ever_reported(sim.pages)
+    assert sim.reported(sim.pages) == {DOWN}
+
+
+@pytest.mark.parametrize("status", [403, 429])
+@pytest.mark.parametrize("is_upgrade", [False, True], ids=["detected", "former-file"])
+def test_usual_status_passes_at_once_after_a_restart(status, is_upgrade):
+    former = {f"{A}:443 GET s0.example.org/": status} if is_upgrade else {}
+    usual = None if is_upgrade else (status,)
+    sim = GuardedSim(1, check=API, memory=WebsiteMemory(former, {}), usual_statuses=usual)
+    sim.status_by_host[A] = status
+    assert sim.run(3).reported(sim.pages) == {UP}
+    if is_upgrade:  # The leader stores what the notice reports.
+        assert {reason.status for reason in sim.reasons(sim.pages)} == {status}
+
+
+def test_former_file_does_not_overrule_the_detected_statuses():
+    former = {f"{A}:443 GET s0.example.org/": 429}
+    sim = GuardedSim(1, memory=WebsiteMemory(former, {}), usual_statuses=())
+    sim.status_by_host[A] = 429
+    assert UP not in sim.run(100).ever_reported(sim.pages)
 
 
 @pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
@@ -328,12 +346,11 @@ def test_rejection_does_not_end_the_failure_of_a_website_that_has_never_worked(
     status, failure, is_restarted
 ):
     """The server was broken when it was added, or when this agent first started."""
-    memory = WebsiteMemory({}, {})
-    sim = GuardedSim(1, check=API, memory=memory)
+    sim = GuardedSim(1, check=API)
     sim.status_by_host = {A: failure, B: 404}
     assert sim.run(60).reported(sim.pages) == {DOWN}
     if is_restarted:
-        sim = GuardedSim(1, check=API, memory=memory)
+        sim = GuardedSim(1, check=API, usual_statuses=(404,))
     sim.status_by_host = {A: status, B: 404}
     assert UP not in sim.run(300).ever_reported(sim.pages)
     assert sim.reported(sim.pages) == {DOWN}
@@ -370,20 +387,15 @@ def test_server_that_starts_after_the_agent_may_always_return_429():
 
 
 def test_ban_that_detection_provokes_is_not_taken_for_the_detected_status():
-    memory = WebsiteMemory({}, {})
-    detection = GuardedSim(1, check=None, memory=memory)
-    detection.status_by_host = {A: 404, B: 404}
-    detection.run(5)
-    sim = GuardedSim(1, check=API, memory=memory)
+    sim = GuardedSim(1, check=API, usual_statuses=(404,))
     sim.status_by_host = {A: 403, B: 404}
     assert UP not in sim.run(100).ever_reported(sim.pages)
 
 
 def test_operator_can_have_a_lasting_403_learned():
-    memory = WebsiteMemory({}, {})
-    sim = GuardedSim(1, memory=memory).started()
+    sim = GuardedSim(1, usual_statuses=()).started()
     sim.status_by_host = {A: 403, B: 403}
     assert {reason.status for reason in sim.run(60).reasons(sim.pages)} == {403}
-    learned_sim = GuardedSim(1, check=API, memory=memory)
+    learned_sim = GuardedSim(1, check=API, usual_statuses=(403,))
     learned_sim.status_by_host = {A: 403, B: 403}
     assert learned_sim.run(3).reported(learned_sim.pages) == {UP}

@@ -77,6 +77,7 @@ class Addresses:
                 key = probe.website.key if probe.website else website_key(probe.monitor)
                 website = self._websites_by_key.get(key) or old_websites.get(key)
                 probe.website = website or Website(key, address.budget, self._memory)
+                probe.website.detected_statuses = probe.monitor.usual_statuses
                 self._websites_by_key[key] = probe.website
             self._assign_options(host_probes)
             address.set_samples(self._assign_samples(address, host_probes, old_samples), now)

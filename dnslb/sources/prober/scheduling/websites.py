@@ -7,10 +7,11 @@ repeated. If the website then gives another response, that confirms a limiter.
 `limiter_rules.py` says when rejections become failures. These details complete it:
 
 - A status that is listed in ``expect`` is an ordinary pass.
-- A lasting 429 passes if the website has never responded otherwise, as on a Vault standby. It
-  fails if the website is already down.
-- An error or a hang counts as another response. A website that has only ever failed on an address
-  is expected to return what it usually does on the other addresses.
+- The usual status is the last one that this process has seen. Without one, the check's
+  `Monitor.usual_statuses` apply, which are stored with the name's detected check.
+- Before those are known, a lasting 429 passes if the website has never responded otherwise, as on a
+  Vault standby. An error or a hang counts as another response; the website is then expected to
+  return what it usually does on the other addresses.
 - `PATIENCE_S` counts from the website's first rejection, or from that of its address if the address
   has rejected everything since.
 - A 403 that has counted as a failure confirms no limiter when it ends. It starts no quiet period
@@ -22,7 +23,7 @@ repeated. If the website then gives another response, that confirms a limiter.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import NamedTuple, Protocol, TypeVar
@@ -36,7 +37,7 @@ from dnslb.sources.prober.scheduling.request_budget import RequestBudget, jitter
 from dnslb.sources.prober.scheduling.vote import Vote
 
 _NEVER_WORKED = -1
-"""The stored usual status of a website that has only failed, after accepting the connection."""
+"""The usual status of a website that has only failed, after accepting the connection."""
 _CLOCK_MARGIN_S = 0.01
 """A check that is timed for the end of `PATIENCE_S` may start slightly early."""
 
@@ -55,7 +56,7 @@ class WebsiteValues(Protocol[T]):
 class WebsiteMemory(NamedTuple):
     """The values that outlast a restart; see `dnslb.sources.prober.website_store`."""
 
-    usual_statuses: WebsiteValues[int]
+    former_statuses: Mapping[str, int]
     working: WebsiteValues[bool]
 
 
@@ -68,6 +69,9 @@ class Website:
     _memory: WebsiteMemory = field(repr=False)
     on_all_addresses: Sequence[Website] = field(default=(), repr=False)
     """The same URL on each address, including this one."""
+    detected_statuses: tuple[int, ...] | None = None
+    """The `Monitor.usual_statuses` of its check."""
+    _seen_status: int = 0
     rejected_since: float = math.inf
     """Since when every response has been a rejection."""
     _patience_ends_at: float = math.inf
@@ -91,9 +95,18 @@ class Website:
     @property
     def _usual_status(self) -> int:
         """The latest status below 500 that was the website's own, or else `_NEVER_WORKED` or 0."""
-        return self._memory.usual_statuses.get(self.key) or 0
+        if self._seen_status or self.detected_statuses is not None:
+            return self._seen_status
+        return self._memory.former_statuses.get(self.key, 0)
+
+    @property
+    def _is_new(self) -> bool:
+        """Whether nothing is known about its responses, so that a lasting one may be usual."""
+        return not self._usual_status and self.detected_statuses is None
 
     def _is_usual(self, status: int) -> bool:
+        if self._usual_status <= 0 and self.detected_statuses is not None:
+            return status in self.detected_statuses
         websites = self.on_all_addresses if self._usual_status == _NEVER_WORKED else (self,)
         return any(website._usual_status == status for website in websites)
 
@@ -116,7 +129,7 @@ class Website:
         if self._is_usual(status) or vote.monitor.has_own_expect or is_paced_url(vote.monitor):
             return False
         # Detection has chosen a check that accepts 403, so the website may always have returned it.
-        return status == HTTPStatus.TOO_MANY_REQUESTS or bool(self._usual_status)
+        return status == HTTPStatus.TOO_MANY_REQUESTS or not self._is_new
 
     def record_response(self, result: CheckResult, now: float) -> None:
         """Record a result that is no rejection."""
@@ -127,7 +140,7 @@ class Website:
             self.budget.record_response()
         if result.healthy or 0 < status < HTTPStatus.INTERNAL_SERVER_ERROR:
             self.budget.admitted_at = now
-            self._memory.usual_statuses[self.key] = status
+            self._seen_status = status
         if (
             self.is_rejected
             and status not in (0, self._rejected_status)
@@ -140,14 +153,14 @@ class Website:
     def record_failure(self) -> None:
         """Record a failure after the connection was accepted, so that no rejection can end it."""
         if not self._usual_status:
-            self._memory.usual_statuses[self.key] = _NEVER_WORKED
+            self._seen_status = _NEVER_WORKED
 
     def record_rejection(self, result: CheckResult, now: float) -> None:
         status = self._rejected_status = result.http_status
         if not self.is_rejected:
             self.rejected_since = now
             self._patience_ends_at = min(self.budget.rejecting_since, now) + PATIENCE_S
-            # After a restart, a website that is known to be forbidden needs no patience again.
+            # A website that is known to be forbidden needs no patience again.
             self._is_own_failure = status == self._usual_status == HTTPStatus.FORBIDDEN
             # A ban outlasts a pause.
             if status != HTTPStatus.FORBIDDEN and not self.has_outlasted_patience(now):
@@ -190,11 +203,12 @@ class Website:
             if result.healthy and self._usual_status == _NEVER_WORKED:
                 return failed(f"status {status} after earlier failures; {LIMITER_ADVICE}")
             if result.healthy:
-                return failed(f"status {status} instead of {self._usual_status}; {LIMITER_ADVICE}")
+                usual = self._usual_status or "the detected one"
+                return failed(f"status {status} instead of {usual}; {LIMITER_ADVICE}")
             if status == HTTPStatus.FORBIDDEN:
-                self._memory.usual_statuses[self.key] = status
+                self._seen_status = status
             return result
-        if not is_confirmed and result.healthy and not self._usual_status:
+        if not is_confirmed and result.healthy and self._is_new:
             self.record_response(result, now)
             return result
         text = f"status {status} persists; {LIMITER_ADVICE}"

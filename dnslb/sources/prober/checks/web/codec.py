@@ -77,6 +77,8 @@ class CheckResponse(NamedTuple):
     The headers are complete for a redirect to follow and if the monitor checks the body. Otherwise
     the check does not wait for them, but they nearly always share a packet with the status line.
     """
+    certificate_notice: Reason | None = None
+    """Why the certificate was rejected, if the check has got this far without verifying it."""
 
     @property
     def header_pairs(self) -> list[tuple[str, str]]:
@@ -183,8 +185,8 @@ class CheckExchange:
 
     Send `request`, then feed incoming data to `receive` until it returns the response.
 
-    ``keep_alive`` requests a keep-alive connection. ``omits_headers`` means that an https check was
-    redirected to plain http, so the monitor's custom headers, which may be secret, are omitted.
+    ``keep_alive`` requests a keep-alive connection. ``omits_headers`` means that an https check has
+    no verified TLS, so the monitor's custom headers, which may be secret, are omitted.
     ``method`` overrides the monitor's method. ``cookies`` is added to the Cookie header.
     """
 
