@@ -106,22 +106,27 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
     count_min, count_max, expected_text = _SUBJECT_LIMITS_BY_KIND[kind]
     if not count_min <= len(subjects) <= count_max:
         raise Malformed(f"subjects: {kind} takes {expected_text}")
+    reason = _parse_reason(fields)
+    # A drain always has a reason, except in a preview.
+    is_for_one_job = kind == "drain" or (kind == "clear" and bool(reason))
+    keeps_by_default = is_for_one_job and fields.get("keep_others") is None
     command = Command(
         kind=kind,
         subjects=tuple(map(redact_selector, subjects)),
         by=issuer,
-        reason=_parse_reason(fields),
+        reason=reason,
         lb=_parse_text_field(fields, "lb") or None,
         expires_wall=_parse_expiry(fields, wall_s),
         insist=_bool(fields, "insist"),
         delete=_bool(fields, "delete"),
         wait=_bool(fields, "wait"),
         for_s=_parse_seconds_field(fields, "for_seconds"),
-        keep_others=_bool(fields, "keep_others"),
+        keep_others=keeps_by_default or _bool(fields, "keep_others"),
+        requires_match=keeps_by_default and kind == "clear",
     )
     if command.keep_others and kind not in ("drain", "clear"):
         raise Malformed("keep_others: only drain and clear can keep other overrides")
-    if command.keep_others and not command.reason:
+    if command.keep_others and not (reason or keeps_by_default):
         raise Malformed("keep_others: requires a reason, which identifies your own drains")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")

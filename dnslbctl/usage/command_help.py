@@ -120,7 +120,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
         'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
-        "drain 192.0.2.7 --reason deployment --for 30m --keep-others --wait",
+        "drain 192.0.2.7 --reason deployment --for 30m --wait",
         "drain site:fra --reason INC-1234",
     ),
     "force-up": (
@@ -135,7 +135,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         _CLEAR_HELP,
         "clear 192.0.2.7 --wait",
         "clear 192.0.2.7 192.0.2.8",
-        "clear 192.0.2.7 --reason deployment --keep-others --wait",
+        "clear 192.0.2.7 --reason deployment --wait",
     ),
     "undrain": (_CLEAR_HELP, "undrain 192.0.2.7"),
     "pause": (

@@ -125,7 +125,7 @@ class Operator:
         self._site.wait_published(WWW, *WWW_IPS)
 
     def drain_for_deploy(self) -> None:
-        arguments = "10.0.0.82 --reason deployment --keep-others --wait"
+        arguments = "10.0.0.82 --reason deployment --wait"
         self._site.run("fra-1", f"dnslbctl drain {arguments} --for 30m")
         assert self._site.dns.values(WWW) == {*WWW_IPS} - {"10.0.0.82"}
         self._site.run("fra-1", f"dnslbctl clear {arguments}")

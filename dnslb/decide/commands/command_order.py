@@ -27,7 +27,6 @@ from dnslb.decide.commands.override_commands import (
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.state.store_client import AcceptedCommand
 from dnslb.errors import CommandRefused
-from dnslb.model.balancers.site_names import site_in
 from dnslb.model.command_stamp import Stamp, lease_id
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import FencingToken
@@ -181,7 +180,7 @@ def _conflicts(
     """Return whether the order of ``record`` and ``command`` may matter for this entry."""
     if not _covers(record, command, effect, context):
         return False
-    if not command.keep_others or site_in(effect.subject) is not None:
+    if not command.keep_others:
         return True
     if record.kind in _KEPT_KINDS:
         return _may_have_set_own_drain(record, command, effect, context)

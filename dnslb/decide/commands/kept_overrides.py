@@ -1,13 +1,14 @@
-"""Finds and describes the overrides that a command with ``--keep-others`` leaves in place."""
+"""Finds and describes the overrides that a drain or clear leaves in place."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from dnslb.api.server_names import server_labels
 from dnslb.api.text import join_limited, plural
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.status.explanations import describe_override
+from dnslb.errors import CommandRefused
 from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import Command, OperatorState, Override
 from dnslb.model.state.decision_settings import Settings
@@ -18,7 +19,7 @@ _SHOWN_MAX = 3
 def find_kept_overrides(
     command: Command, operator: OperatorState, pairs: Iterable[tuple[str, str]]
 ) -> list[Override]:
-    """Return the overrides that the command keeps, given pairs of a name and an address."""
+    """Return the overrides that the command keeps, given pairs of a name and an address or site."""
     stacks = (operator.stacks.get(pair, ()) for pair in dict.fromkeys(pairs))
     return [override for stack in stacks for override in stack if command.keeps(override)]
 
@@ -32,7 +33,20 @@ def is_already_out(
     """
     kept = find_kept_overrides(command, operator, [(balancer.lb.name, address)])
     is_selected = address in balancer.choice.addresses
-    return any(not (is_selected and o.kind == "drain" and o.has_last_resort) for o in kept)
+    return any(
+        o.kind == "force-down" or (o.kind == "drain" and not (is_selected and o.has_last_resort))
+        for o in kept
+    )
+
+
+def require_match(command: Command, kept: Collection[Override], settings: Settings) -> None:
+    """Refuse a clear that ends nothing, if its reason may be a comment and not a job's name."""
+    if command.requires_match and kept:
+        raise CommandRefused(
+            f'no drain of {command.subjects[0]} has the reason "{command.reason.strip()}", so '
+            f"nothing was cleared: {describe_kept(kept, settings)}. Give the reason of the drain "
+            "to clear, or omit --reason to clear all overrides"
+        )
 
 
 def describe_kept(kept: Iterable[Override], settings: Settings) -> str:
@@ -42,8 +56,12 @@ def describe_kept(kept: Iterable[Override], settings: Settings) -> str:
     clauses = []
     for (_, description), overrides in groups.items():
         (label,) = server_labels((override.target for override in overrides), servers)
-        names = sorted({override.lb or "names that get it later" for override in overrides})
-        clauses.append(f"{label} in {join_limited(names, _SHOWN_MAX)} stays {description}")
+        any_scope_text = "all names" if overrides[0].site else "names that get it later"
+        names = sorted({override.lb or any_scope_text for override in overrides})
+        clause = f"{label} in {join_limited(names, _SHOWN_MAX)} stays {description}"
+        if overrides[0].kind == "force-up":
+            clause += " whenever it is not drained"
+        clauses.append(clause)
     if len(clauses) > _SHOWN_MAX:
         clauses[_SHOWN_MAX:] = [f"and {plural(len(clauses) - _SHOWN_MAX, 'more override')}"]
     return "; ".join(clauses)

@@ -342,6 +342,8 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
         fields_by_name = msgspec.json.decode(raw_json, type=dict)
         discovered, _ = unpack_sources(fields_by_name.pop("found"))
         return replace(msgspec.convert(fields_by_name, EndpointsDiscovered), found=discovered)
+    if name == "command":
+        return decode_command(bytes(raw_json))
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "
@@ -351,6 +353,18 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
     if isinstance(event, LeaseChanged) and event.lease is not None:
         return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
     return event
+
+
+class _CommandFields(msgspec.Struct):
+    command: dict[str, msgspec.Raw]
+
+
+def decode_command(raw_json: bytes) -> CommandReceived:
+    """Decode a command with the meaning that it had in the release that recorded it."""
+    event = msgspec.json.decode(raw_json, type=CommandReceived)
+    if "is_from_earlier_release" in msgspec.json.decode(raw_json, type=_CommandFields).command:
+        return event
+    return replace(event, command=replace(event.command, is_from_earlier_release=True))
 
 
 def _raw(value: object) -> msgspec.Raw:

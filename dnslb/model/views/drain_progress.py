@@ -31,7 +31,7 @@ def is_drained(view: EndpointView, operator: OperatorState) -> bool:
     override = view.override
     if override is None or override.kind == "force-up":
         return False
-    # A drain with --keep-others may lie beneath a force-down.
+    # A drain may lie beneath a force-down.
     stack = operator.stacks.get((override.lb, override.target), ())
     return any(entry.kind == "drain" for entry in (override, *stack))
 

@@ -1,6 +1,6 @@
 """Forms that clear an existing override on an endpoint or site, or extend a drain. No I/O.
 
-The daemon keeps one override per endpoint and per site, so a second drain replaces the first.
+A second drain replaces the first only if it has the same reason.
 """
 
 from __future__ import annotations
@@ -107,7 +107,9 @@ class ActiveDrainForm(Form):
             blocker = "the drain is no longer active; close this form and press d to drain again"
             return FormEvaluation(cli_line, request, blocker=blocker)
         effects = describe_expiry(duration, model, "the drain expires")
-        if (end := drain["expires_at"]) is None:
+        if reason.strip() not in ("", drain["reason"]):
+            effects.append(warning_line("another reason adds a second drain; the first one stays"))
+        elif (end := drain["expires_at"]) is None:
             effects.append(text_line("the current drain has no expiry"))
         else:
             effects.append(text_line(f"the current drain expires at {clock(end, model.timestamp)}"))

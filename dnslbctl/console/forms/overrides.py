@@ -41,12 +41,14 @@ class EndpointForm(PreviewedForm):
 
     key: RowKey = ("", "")
     scope: EndpointScope = NO_SCOPE
+    override_label: str = "already has an override"
+    """What the form calls the endpoint's current override."""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         return (self.scope.command(values.get("kind", "drain"), values),)
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        """Describe the endpoint's current state, and any override that this one would replace."""
+        """Describe the endpoint's current state, and its override."""
         lb = self.key[0]
         name = model.display_name(self.key)
         if (row := model.find_endpoint(self.key)) is None:
@@ -61,7 +63,8 @@ class EndpointForm(PreviewedForm):
         if row.override is None:
             return state_line, *self.scope.lines()
         summary = sanitize(describe_override(row.override, model.timestamp))
-        return state_line, [("replaces the override: ", ""), (summary, "held")], *self.scope.lines()
+        override_line: Line = [(f"{self.override_label}: ", ""), (summary, "held")]
+        return state_line, override_line, *self.scope.lines()
 
 
 def build_drain_form(key: RowKey, row: EndpointRow, model: ViewModel) -> EndpointForm:
@@ -108,6 +111,7 @@ def build_force_form(key: RowKey, row: EndpointRow, model: ViewModel) -> Endpoin
         expiry_phrase="the override expires",
         key=key,
         scope=scope,
+        override_label="replaces the override",
     )
 
 

@@ -226,7 +226,7 @@ def test_names_of_one_server_are_folded_only_on_a_terminal(served, cli, monkeypa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "clear"])
-def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monkeypatch, kind):
+def test_keep_others_needs_a_reason_and_is_the_default_with_one(served, cli, monkeypatch, kind):
     bodies = []
     post = Client.post
 
@@ -238,8 +238,10 @@ def test_keep_others_needs_a_reason_and_is_sent_only_when_set(served, cli, monke
     assert cli.ctl(kind, HEALTHY, "--keep-others")[0] == 2
     assert cli.ctl(kind, HEALTHY, "--reason", "deployment")[0] == 0
     assert cli.ctl(kind, HEALTHY, "--reason", "deployment", "--keep-others")[0] == 0
-    assert ["keep_others" in body for body in bodies] == [False, True]
-    assert [command.keep_others for command in served.commands] == [False, True]
+    assert cli.ctl(kind, HEALTHY, "--reason", "deployment", "--no-keep-others")[0] == 0
+    assert cli.ctl(kind, HEALTHY, "--reason", "r", "--keep-others", "--no-keep-others")[0] == 2
+    assert [body.get("keep_others") for body in bodies] == [None, True, False]
+    assert [command.keep_others for command in served.commands] == [True, True, False]
 
 
 @pytest.mark.slow

@@ -199,7 +199,7 @@ class Operator:
                 return
 
     async def drain(self, step: Step) -> None:
-        """Drain a machine for the job ``step.target``, or without ``--keep-others`` if that is "".
+        """Drain a machine for the job ``step.target``, or with ``--no-keep-others`` if that is "".
 
         ``step.how`` is "forgets-cnames", or what happens during the wait; see `_interfere`.
         """
@@ -358,4 +358,4 @@ class Operator:
 
 
 def _job_options(job: str) -> tuple[str, ...]:
-    return ("--reason", job, "--keep-others") if job else ("--reason", "maintenance")
+    return ("--reason", job or "maintenance", "--keep-others" if job else "--no-keep-others")

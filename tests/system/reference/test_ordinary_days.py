@@ -77,13 +77,13 @@ def crash_of_the_primary_of_twelve_names(site, observer, views):
 
 def drain(site, server, reason, duration="30m"):
     """Drain as the manual does, at the last member, and return when the server may stop."""
-    options = "--reason", reason, "--keep-others", "--for", duration, "--wait"
+    options = "--reason", reason, "--for", duration, "--wait"
     output = site.ctl("drain", *site.selectors_of(server), *options, member=site.members[-1])
     assert "safe to stop" in output
 
 
 def clear(site, server, reason):
-    options = "--reason", reason, "--keep-others", "--wait", "--timeout", "60"
+    options = "--reason", reason, "--wait", "--timeout", "60"
     return site.ctl("clear", *site.selectors_of(server), *options)
 
 

@@ -182,7 +182,11 @@ class ClearEvidence:
 
     def _is_held_out(self, target: _Target) -> bool:
         """Return whether an unpublished address has overrides, all of which the command ends."""
-        stack = self._status.value.operator.stacks.get((target.name, target.address), ())
+        operator = self._status.value.operator
+        stack = [*operator.stacks.get((target.name, target.address), ())]
+        for view in self._views_of(target):
+            if view.override and view.override.site:
+                stack += operator.stack_of(view.override.key)
         if any(map(self._command.keeps, stack)):
             return False
         return any(view.override and not view.published for view in self._views_of(target))

@@ -410,7 +410,7 @@ class PropagationWaiter:
             evidence=self._evidence(now),
         )
         notes = self.unknown_ttl_notes(status)[:1]
-        if expires_first and command.keep_others:
+        if expires_first and waiting.has_other_drains(status, command, self.reply):
             notes.append("Other jobs' drains do not count, because they may be cleared at any time")
         return ". ".join((text, *notes))
 

@@ -103,7 +103,10 @@ def override_alerts(
         else:
             kind = Kind(f"ending-{override.kind}")
             text = f"{text}; this override expires soon"
-            command = f"dnslbctl{lb_option} {override.kind} {endpoint_arg} --reason TEXT --for 1h"
+            # With another reason, the command would add a second drain.
+            reason = shlex.quote(override.reason) if override.kind == "drain" else "TEXT"
+            arguments = f"{endpoint_arg} --reason {reason} --for 1h"
+            command = f"dnslbctl{lb_option} {override.kind} {arguments}"
             next_step = f"to extend the override, run {command}"
         alerts.append(StatusAlert.new("warning", kind, subject, text, next_step, facts))
     return alerts
