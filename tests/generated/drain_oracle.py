@@ -91,12 +91,12 @@ class DrainOracle:
         return sum(self._usable_from(balancer, entry) < cutoff_at for entry in other_entries)
 
     def _may_need_ipv4(self, balancer: Balancer, override: Override) -> bool:
-        """Return whether a drain takes IPv4 addresses, and leaves only some that may not work."""
+        """Return whether a drain takes IPv4 addresses, and leaves none that surely works."""
         others = self._other_entries(balancer, override)
         if all(entry in others for entry in balancer.entries_by_server.values() if entry.is_ipv4):
             return False
         usable_times = [self._usable_from(balancer, entry) for entry in others if entry.is_ipv4]
-        return min(usable_times, default=LONG_AGO) >= self._truth.now()
+        return all(usable_at >= self._truth.now() for usable_at in usable_times)
 
     def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff_at: float) -> bool:
         """Return whether all other addresses have certainly been down or removed ``cutoff_at``."""

@@ -200,10 +200,20 @@ def test_last_working_ipv4_address_needs_confirmation(subject: str) -> None:
     assert sim.command("drain", subject, insist=True).ok
 
 
-def test_drain_of_all_ipv4_addresses_needs_no_confirmation() -> None:
-    sim = start(make_balancer(WWW, IP_1, IP_2, IPV6_1))
+@pytest.mark.parametrize("subject", [IP_2, "site:fra"])
+def test_drain_that_would_delete_the_a_record_needs_confirmation(subject: str) -> None:
+    sim = start(make_balancer(WWW, IP_1, IPV6_1, *with_sites(WWW, {IP_2: "fra"}).endpoints))
     assert sim.command("drain", IP_1).ok
-    assert sim.command("drain", IP_2).ok
+    assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
+    assert sim.dns(WWW) == (IP_2,)
+    assert sim.command("drain", subject, insist=True).ok
+
+
+def test_drain_that_moves_a_name_to_an_ipv4_standby_needs_no_confirmation() -> None:
+    standby = make_endpoint(f"tcp://{IP_3}:80", priority=1)
+    sim = start(make_balancer(WWW, IP_1, IPV6_1, standby))
+    assert sim.command("drain", IP_1).ok
+    assert sim.dns(WWW) == (IP_3,)
 
 
 def broken_after_first_deploy(lb: LoadBalancer, *first_server: str) -> ControllerSim:
