@@ -80,8 +80,6 @@ def _dispatch(cmdline: Invocation) -> int:
     from dnslbctl.connection.session import CommandSession  # noqa: PLC0415
     from dnslbctl.text import output  # noqa: PLC0415 - help and usage need neither
 
-    for warning in cmdline.warnings:
-        sys.stderr.write(f"dnslbctl: warning: {warning}\n")
     if cmdline.has("--lb") and not cli.uses_lb(cmdline.command, cmdline.options):
         sys.stderr.write(f"dnslbctl: warning: {cmdline.command or 'console'} ignores --lb\n")
     try:
