@@ -1,20 +1,30 @@
-"""Waits for a daemon that has not evaluated all of its names yet."""
+"""Waits for a daemon that has not evaluated or checked all of its names yet."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from dnslbctl.client import Client, Deadline, Reply, Starting
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
 
 POLL_INTERVAL_S = 0.5
 
 
-def poll_status(client: Client, deadline: Deadline) -> Reply:
-    """Return the first status that has every name, or else the last one before the deadline."""
+def lacks_names(status: messages.Status) -> bool:
+    return bool(status.get("names_awaiting_evaluation"))
+
+
+def poll_status(
+    client: Client, deadline: Deadline, is_pending: Callable[[messages.Status], bool] = lacks_names
+) -> Reply:
+    """Return the first status that is not pending, or else the last one before the deadline."""
     while True:
         reply = client.get("/status")
-        if not reply.value.get("names_awaiting_evaluation") or deadline.left_s <= POLL_INTERVAL_S:
+        if not is_pending(reply.value) or deadline.left_s <= POLL_INTERVAL_S:
             return reply
         time.sleep(POLL_INTERVAL_S)
 
@@ -27,6 +37,6 @@ def query_when_started(client: Client, send: Callable[[], Reply], deadline: Dead
     try:
         return send()
     except Starting:
-        if poll_status(client, deadline).value.get("names_awaiting_evaluation"):
+        if lacks_names(poll_status(client, deadline).value):
             raise
     return send()

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from dnslb.model.views.status import Status
 from dnslbctl.connection import startup_wait
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.members import CliRunner
@@ -93,3 +94,42 @@ def test_status_and_pause_do_not_wait(
     exit_code, stdout, _ = cli.ctl(*command)
     assert exit_code == 0
     assert expected_text in stdout
+
+
+UNCHECKED_LB = make_lb_view("www.example.org", ep(f"tcp://{ADDRESS}:80"), state="unknown")
+each_unchecked_status = pytest.mark.parametrize(
+    "status",
+    [
+        make_status(UNCHECKED_LB),
+        make_status(replace(UNCHECKED_LB, state="degraded", awaits_page_checks=True)),
+    ],
+)
+
+
+@each_unchecked_status
+def test_check_waits_for_the_first_results(
+    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: Status
+) -> None:
+    pauses_s: list[float] = []
+
+    def finish_checks(pause_s: float) -> None:
+        pauses_s.append(pause_s)
+        daemon.set_status(COMPLETE)
+
+    daemon.set_status(status)
+    monkeypatch.setattr(startup_wait, "time", SimpleNamespace(sleep=finish_checks))
+
+    assert (cli.ctl("status", "--check")[0], len(pauses_s)) == (0, 1)
+
+
+@each_unchecked_status
+def test_check_fails_without_the_first_results(
+    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: Status
+) -> None:
+    daemon.set_status(status)
+    monkeypatch.setattr(startup_wait, "POLL_INTERVAL_S", 3600.0)  # Longer than any timeout.
+
+    exit_code, stdout, _ = cli.ctl("status", "--check")
+
+    assert exit_code == 1
+    assert "still starting: waiting for the first check results of 1 name" in stdout
