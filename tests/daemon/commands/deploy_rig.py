@@ -180,7 +180,8 @@ class DeployRig:
     async def run(
         self, kind: CommandKind, subject: str, timeout_s: float = 40.0, **options: Any
     ) -> CommandReply:
-        command = Command(kind, (subject,), "kim", "deployment", **{"wait": True, **options})
+        fields = {"reason": "deployment", "wait": True, **options}
+        command = Command(kind, (subject,), "kim", **fields)
         return await self.operations.perform(command, timeout_s)
 
     async def advice(self, address: str = WEB1) -> str:

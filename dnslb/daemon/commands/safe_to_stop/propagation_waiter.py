@@ -122,6 +122,8 @@ class PropagationWaiter:
             self._ownerless_routes = sources.routes.ownerless(sources.status.value, set(reply.lbs))
         self.known_routes: Routes = frozenset()
         """The records that lead to the drained machine, although the drain does not select them."""
+        self.skipped_names: list[str] = []
+        """The names that keep the server, as they have no other; a confirmed drain skips them."""
         self.reply = reply
         """The controller's reply, with all names that the wait has covered so far."""
         self.obstacles: tuple[Obstacle, ...] = ()
@@ -267,7 +269,7 @@ class PropagationWaiter:
 
     def _follow_routes(self, status: Status) -> None:
         """Extend ``reply`` to the records that lead to the drained address or machine now."""
-        reply = self.reply
+        reply = replace(self.reply, lbs=(*self.reply.lbs, *self.skipped_names))
         finder = self._sources.routes
         selector = status.current_selector(normalize_selector(self._command.subjects[0]))
         servers: set[str] = set()
@@ -284,7 +286,19 @@ class PropagationWaiter:
         if not routes <= self.known_routes:
             self._status_done_boot = math.inf
         self.known_routes = routes
-        self.reply = replace(reply, former_records=routes | self._ownerless_routes)
+        reply = replace(reply, former_records=routes | self._ownerless_routes)
+        self.reply = self._without_single_server_names(status, reply)
+
+    def _without_single_server_names(
+        self, status: Status, reply: RespondToCommand
+    ) -> RespondToCommand:
+        """Move the names that a confirmed drain has left out from ``reply`` to `skipped_names`."""
+        names = waiting.single_server_names(status, reply) if self._command.is_confirmed else []
+        skipped = set(names)
+        other_names = tuple(name for name in reply.lbs if name not in skipped)
+        # If only such names remain, the drain has ended or covers nothing, and the wait must fail.
+        self.skipped_names = names if other_names else []
+        return replace(reply, lbs=other_names or reply.lbs)
 
     def adopt_evidence(self, finished: PropagationWaiter) -> bool:
         """Take over what a successful wait has seen, if it covered all of this one's records."""
