@@ -21,4 +21,6 @@ def has_no_other_server(lb: LoadBalancer, addresses: Collection[str]) -> bool:
 
 def describe_single_server_names(names: Sequence[str], server: str) -> str:
     verb = "has" if len(names) == 1 else "have"
-    return f"{join_limited(names)} {verb} no other server, and will be down while {server} is stopped"
+    return (
+        f"{join_limited(names)} {verb} no other server, and will be down while {server} is stopped"
+    )

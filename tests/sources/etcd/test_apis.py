@@ -316,6 +316,23 @@ async def test_client_logs_in_again_when_token_is_rejected(message: str) -> None
         assert (await api.read(URL, "ams")).version == KeyVersion("ams", None, 0)
 
 
+class RestoredStore(AuthenticatedStore):
+    """A store that never responds to an old token, as after a restore from a snapshot."""
+
+    def _error_response(self, message: str, code: int) -> ClientResponse:
+        raise SourceError(f"{URL}: timed out")
+
+
+async def test_client_logs_in_again_after_a_timeout() -> None:
+    etcd = RestoredStore("")
+    api = EtcdV3Api(as_http(etcd.http), Credentials("dnslb", lambda: "geheim-1"))
+    await api.read(URL, "ams")
+    etcd.token = "after the restore"
+    with pytest.raises(SourceError, match="timed out"):
+        await api.read(URL, "ams")
+    assert (await api.read(URL, "ams")).version == KeyVersion("ams", None, 0)
+
+
 # ------------------------------------------------------------------------------ the monitor list
 
 
