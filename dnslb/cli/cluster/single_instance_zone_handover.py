@@ -55,7 +55,14 @@ def hand_over(
     bootstrap without this host. On failure, the instance is restarted and `DnslbError` is raised.
     """
     if not exists(state_dir / STATE_FILE_NAME):
-        return
+        if state_dir.is_absolute():
+            return  # The instance has never run.
+        raise DnslbError(
+            f'{settings} has the relative state-dir "{state_dir}", and {state_dir.absolute()} has '
+            "no state, so the single instance's zones and overrides cannot be handed over. Repeat "
+            "this command in the instance's working directory, or make state-dir an absolute path. "
+            "Nothing was changed."
+        )
     was_running = is_in_use(state_dir)
     if was_running:
         if service is None or not service.is_running:

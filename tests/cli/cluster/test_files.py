@@ -411,6 +411,16 @@ def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: 
     directory.close()
 
 
+def test_join_refuses_a_relative_state_dir_that_it_cannot_find(
+    workdir: Path, capsys: Capture
+) -> None:
+    new_cluster()
+    (workdir / "there").mkdir()
+    (workdir / "there/dnslb.toml").write_text(f'state-dir = "alone"\n{COMMON_CONFIG}')
+    error = run_failing_join(workdir, "a.dnslb", capsys)
+    assert f'the relative state-dir "alone", and {workdir / "alone"} has no state' in error
+
+
 def set_up_single_instance_with_drain(workdir: Path) -> Path:
     """Install a stopped single instance in ``there``, and return its state file."""
     (workdir / "there").mkdir()
