@@ -214,7 +214,9 @@ async def test_command_is_attributed_to_calling_user() -> None:
         {"ok": True, "sentences": ["one", "two"]},
     )
     username = own_user_name()
-    assert operations.commands == [(Command("drain", ("192.0.2.1",), username, "r"), 3.0)]
+    assert operations.commands == [
+        (Command("drain", ("192.0.2.1",), username, "r", keep_others=True), 3.0)
+    ]
 
 
 async def test_client_supplied_by_field_is_rejected() -> None:

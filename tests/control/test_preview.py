@@ -268,7 +268,7 @@ def test_preview_warns_that_a_drain_shortens_an_earlier_one(
     sim = start(with_sites(WWW, {IP_1: "ams", IP_2: "fra"}))
     start_wall = max(sim.now.wall, NOW.wall)
     assert sim.command("drain", subject, expires_wall=duration_s and start_wall + duration_s).ok
-    (warning,) = warnings_of(sim, "drain", subject, for_seconds=600)
+    (warning,) = warnings_of(sim, "drain", subject, reason="test", for_seconds=600)
     assert warning.startswith("this replaces the drain by ")
 
 

@@ -45,6 +45,7 @@ def test_command_with_all_fields_is_parsed() -> None:
         expires_wall=1060.0,
         insist=True,
         for_s=60.0,
+        keep_others=True,
     )
     assert timeout_s == 5.0
 

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -172,7 +173,8 @@ def test_commands_arrive_as_they_were_given(
     assert "done" in ctl_stdout(daemon, *command_line.split()).splitlines()
     ((received_command, timeout_s),) = daemon.fake_ops.commands
     assert timeout_s == 30.0
-    assert received_command == Command(
+    assert received_command.keep_others == (command.kind == "drain")
+    assert replace(received_command, keep_others=False) == Command(
         command.kind,
         command.subjects,
         received_command.by,

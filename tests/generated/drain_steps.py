@@ -129,7 +129,12 @@ class DrainSteps:
         no_match = f"no endpoint in {override.lb} matches" if override.lb else "no endpoint matches"
         allowed_errors = () if override.revisions_by_fqdn else (no_match,)
         if any(map(self.oracle.may_refuse, override.parts)):
-            allowed_errors += ("would leave", "min-published", "may return to DNS")
+            allowed_errors += (
+                "would leave",
+                "min-published",
+                "may return to DNS",
+                "no other server",
+            )
         must_refuse = any(map(self.oracle.must_refuse, override.parts))
         for part in override.parts:
             self._truth.set_override(part.target, part)
@@ -203,6 +208,7 @@ class DrainSteps:
             return
         body = {"kind": "drain", "subjects": [override.subject], "reason": "generated"}
         body |= {"wait": True, "timeout": DRAIN_WAIT_TIMEOUT_S, "lb": override.lb or None}
+        body["keep_others"] = False
         wait = self.oracle.begin_wait(override)
         self._runner.installation.nursery.start_soon(self._run_drain_wait, wait, body)
         await self._runner.tick()

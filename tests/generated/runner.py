@@ -297,6 +297,8 @@ class ScenarioRunner:
     ) -> bool:
         """Return whether a command succeeded. A refusal must contain one of ``allowed_errors``."""
         body = {"kind": kind, "subjects": subjects, "reason": "generated", **options}
+        # These scenarios have one operator. Those in `machines` have overlapping jobs.
+        body["keep_others"] = False
         # It takes effect at once, but may return only when DNS has changed.
         self.paging_oracle.update(running_count=len(self.running_members))
         status, reply = await self.installation.request(self.running_members[-1], "commands", body)

@@ -355,14 +355,10 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
     return event
 
 
-class _CommandFields(msgspec.Struct):
-    command: dict[str, msgspec.Raw]
-
-
 def decode_command(raw_json: bytes) -> CommandReceived:
     """Decode a command with the meaning that it had in the release that recorded it."""
     event = msgspec.json.decode(raw_json, type=CommandReceived)
-    if "is_from_earlier_release" in msgspec.json.decode(raw_json, type=_CommandFields).command:
+    if "is_from_earlier_release" in msgspec.json.decode(raw_json)["command"]:
         return event
     return replace(event, command=replace(event.command, is_from_earlier_release=True))
 

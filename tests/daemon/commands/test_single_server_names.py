@@ -43,7 +43,10 @@ async def test_repeated_drain_leaves_out_a_name_that_was_added_meanwhile(
     async with leader(WWW) as rig:
         assert (await rig.run("drain", "web1", keep_others=True)).ok
         rig.load(WWW, SOLO)
+        rig.sim.wait(5)
         rig.report()
+        rig.sim.wait(5)
+        assert rig.sim.dns(SOLO.name) == (WEB1,)
         assert (await rig.run("drain", "web1", insist=True, keep_others=True)).ok
         assert drained_names(rig) == {WWW.name}
 

@@ -48,9 +48,11 @@ def drained():
 
 
 def test_drain_is_refused_as_a_whole():
-    sim = start(BOTH, named(API, web1=WEB1))
+    sim = start(BOTH, named(API, web1=WEB1, web2=WEB2))
+    assert sim.command("drain", "web2", lb=API).ok
+    overrides = dict(sim.state.operator.overrides)
     assert not sim.command("drain", "web1", insist=True).ok
-    assert not sim.state.operator.overrides
+    assert sim.state.operator.overrides == overrides
 
 
 def test_drain_of_an_address_leaves_the_servers_other_address():

@@ -36,9 +36,11 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
 def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None:
     names = ["www.example.org", "api.example.org"]
     lbs = [make_balancer(name, f"tcp://{A}:80", f"tcp://{B}:80") for name in names]
-    sim = ControllerSim(settings(make_balancer("mail.example.org", f"tcp://{B}:25"), *lbs)).start()
+    mail = make_balancer("mail.example.org", f"tcp://{A}:25", f"tcp://{B}:25")
+    sim = ControllerSim(settings(mail, *lbs)).start()
     sim.vote_all("up")
     sim.wait(5)
+    assert sim.command("drain", A, lb=mail.name).ok
     message = sim.command("drain", B).sentence
     assert message.endswith(
         ". The drain is safe for api.example.org, www.example.org; pick one with --lb"

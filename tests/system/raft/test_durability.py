@@ -46,7 +46,9 @@ class Operator:
         self.sent_count += 1
         reason = None if self.sent_count % 3 == 0 else f"n{self.sent_count}"
         command_fields = (
-            {"kind": "clear"} if reason is None else {"kind": "drain", "reason": reason}
+            {"kind": "clear"}
+            if reason is None
+            else {"kind": "drain", "reason": reason, "keep_others": False}
         )
         self.valid_reasons.add(reason)
         member_host = self.rng.choice(sorted(self.cluster.hosts_by_name))
@@ -62,7 +64,7 @@ class Operator:
             self.send_command()
 
 
-def post_command(cluster: Cluster, name: str, address: str, **fields: str) -> None:
+def post_command(cluster: Cluster, name: str, address: str, **fields: object) -> None:
     client = cluster.client(name, RESPONSE_TIMEOUT_S)
     client.post("/commands", {"subjects": [address], "lb": LB, **fields})
 

@@ -29,7 +29,7 @@ DRAIN_COMMANDS_MAX = 1500
 
 def drain(cluster: Cluster, name: str, reason: str) -> None:
     body = {"kind": "drain", "subjects": [DRAINED_IP], "lb": WWW, "reason": reason}
-    cluster.client(name, 20).post("/commands", body)
+    cluster.client(name, 20).post("/commands", {**body, "keep_others": False})
 
 
 def get_drain_reason(cluster: Cluster, name: str) -> str | None:

@@ -50,6 +50,7 @@ def send_random_command(
     kinds = ("pause", "resume") if subject == WWW else ("drain", "force-up", "clear", "clear")
     kind = rng.choice(kinds)
     request = {"kind": kind, "subjects": [subject], "reason": reason, "insist": True}
+    request["keep_others"] = False  # The history is checked as that of one register.
     outcome: Outcome = "acknowledged"
     began_at, note = time.monotonic(), f"{kind} at {Path(client.path).stem}"
     try:

@@ -259,7 +259,7 @@ def servers_lose_ipv4(site, observer, views):
 def every_ipv4_address_of_a_name_is_drained(site, observer, views):
     observer.accept_warning()
     for server in site.servers[:2]:
-        site.ctl("drain", server.ipv4, "--reason", "renumbering")
+        site.ctl("drain", server.ipv4, "--reason", "renumbering", "--yes")
     observer.wait_until_judged()
     views.assert_agreement(severity="warning", kind="family-down")
     assert {failure.client for failure in observer.failures} == {"IPv4-only"}

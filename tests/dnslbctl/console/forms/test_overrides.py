@@ -125,7 +125,7 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
     assert {timeout_s for _, timeout_s in daemon.fake_ops.commands} == {30.0}
     sent_commands = [replace(cmd, by="", id="", for_s=None) for cmd, _ in daemon.fake_ops.commands]
     assert sent_commands == [
-        command
+        replace(command, keep_others=command.kind == "drain")
         for _, command in COMMAND_CASES
         for _ in range(2 if command in refused_commands else 1)
     ]

@@ -57,7 +57,7 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
         run_console(daemon.path, scenario)
     commands = sorted((replace(cmd, by="", id="") for cmd, _ in daemon.fake_ops.commands), key=str)
     assert commands == [
-        Command("drain", (url,), "", "disk swap", lb, NOW_WALL + 7200, for_s=7200)
+        Command("drain", (url,), "", "disk swap", lb, NOW_WALL + 7200, for_s=7200, keep_others=True)
         for url, lb in ((WWW_URL, "www.example.org"), (MAIL_URL, "mail.example.org"))
     ]
 
