@@ -58,9 +58,9 @@ def _run_dnslb(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
     return ProgramResult(result.returncode, result.stdout, result.stderr)
 
 
-def section_commands(page: str, heading: str) -> list[str]:
+def section_commands(page: str, heading: str, root: Path = ROOT) -> list[str]:
     """The commands between a heading and the next one, block by block."""
-    text = (ROOT / page).read_text()
+    text = (root / page).read_text()
     match = re.search(rf"(?ms)^#+ {re.escape(heading)}\n(.*?)(?=^#+ [^\n]+\n\n|\Z)", text)
     assert match, f"{page} has no heading {heading!r}"
     blocks = re.findall(r"(?ms)^```sh\n(.*?)^```$", match[1])

@@ -101,15 +101,6 @@ class Pod:
         args = [*self.container.get("command", entrypoint), *self.container.get("args", ())]
         return [_expand_env(arg, environ) for arg in args]
 
-    def daemon_flags(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> list[str]:
-        """The flags that reach the daemon through the pod's shell script."""
-        environ = self.build_environ(config_maps_by_name)
-        command = self.command(environ, ())
-        command[2] = command[2].replace("exec dnslb", r"printf '%s\n' dnslb")
-        environ["PATH"] = "/usr/bin:/bin"
-        result = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
-        return result.stdout.splitlines()[1:]
-
     @property
     def mounts(self) -> dict[str, tuple[Manifest, Manifest]]:
         """Return (mount, volume) by path. A claim's volume has only its name."""

@@ -62,10 +62,6 @@ def normalize_manifests(objects: list[Manifest]) -> list[Manifest]:
 def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> None:
     config = find_manifest(render_kustomize(mode), "ConfigMap")["data"]["dnslb.toml"]
     manifests = render_chart("--set", VALUES_BY_MODE[mode], "--set-literal", f"config={config}")
-    # The guide of the plain manifests makes it by hand.
-    manifests = [
-        manifest for manifest in manifests if not manifest["metadata"]["name"].endswith("-founder")
-    ]
     chart_objects, plain_objects = (
         normalize_manifests(manifests),
         normalize_manifests(render_kustomize(mode)),
@@ -147,7 +143,7 @@ ALL_VALUES: dict[str, Any] = {
     "extraEnv": [{"name": "AUTODNS_USERNAME", "value": "u"}],
     "extraVolumes": [{"name": "more", "emptyDir": {}}],
     "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
-    "raft": {"tlsSecret": "t", "founderConfigMap": "f", "storage": {"className": "fast"}},
+    "raft": {"tlsSecret": "t", "storage": {"className": "fast"}},
     "agents": {"serviceType": "LoadBalancer"},
     "k8s": {"lockName": "lock"},
     "serviceAccount": {"name": "robot", "annotations": {"a": "b"}},
@@ -278,16 +274,36 @@ def test_the_name_can_be_chosen(setting: str, name: str) -> None:
     assert {o["metadata"]["name"].removeprefix(name)[:1] for o in objects} == {"", "-"}
 
 
-def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
-    bootstrap_map = find_manifest(render_chart(), "ConfigMap", "dnslb-founder")
-    config_maps = {"dnslb-founder": bootstrap_map["data"]}
-    pods = [Pod(find_workload(render_chart()), f"dnslb-{i}") for i in range(3)]
-    assert [pod.daemon_flags(config_maps) for pod in pods] == [["-raft-bootstrap"], [], []]
-    # An upgrade may fix a failed first start, so it must still be there.
-    assert bootstrap_map["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
-    for args in (("--is-upgrade",), ("--set", "raft.founderConfigMap=mine")):
-        names = [o["metadata"]["name"] for o in render_chart(*args) if o["kind"] == "ConfigMap"]
-        assert names == ["dnslb-config"]
+def first_members(**values: object) -> str | None:
+    arguments = (a for key, v in values.items() for a in ("--set-json", f"{key}={json.dumps(v)}"))
+    pod = Pod(find_workload(render_chart(*arguments)), "dnslb-0")
+    return pod.build_environ({}).get("RAFT_FIRST_MEMBERS")
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_all_pods_are_first_members(count: int) -> None:
+    expected = ",".join(f"lb-{i}=lb-{i}.lb-raft:3648" for i in range(count))
+    assert first_members(replicaCount=count, fullnameOverride="lb") == expected
+
+
+def test_first_members_follow_a_custom_raft_address() -> None:
+    extra_env = [{"name": "RAFT_ADDRESS", "value": "$(POD_NAME).example.net:1"}]
+    assert first_members(replicaCount=1, extraEnv=extra_env) == "dnslb-0=dnslb-0.example.net:1"
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"extraArgs": ["--raft-bootstrap"]},
+        {"extraEnv": [{"name": "RAFT_BOOTSTRAP", "value": "true"}]},
+        {"config": 'owner-id = "a"\nraft-first-members = ["a=a:1"]'},
+        {"extraEnv": [{"name": "RAFT_ADDRESS", "value": "$(POD_NAME).$(DOMAIN):3648"}]},
+    ],
+)
+def test_chart_sets_no_first_members_that_would_break_an_existing_release(
+    values: dict[str, object],
+) -> None:
+    assert first_members(**values) is None
 
 
 def test_service_monitor_and_prometheus_rule_are_rendered() -> None:
@@ -324,12 +340,9 @@ def test_a_lock_may_have_dots() -> None:
 
 
 def test_extra_args_reach_the_daemon() -> None:
-    """They pass through the shell script that decides which pod bootstraps."""
     manifests = render_chart("--set", "extraArgs={-debug,-owner-id,two words}")
-    flags = Pod(find_manifest(manifests, "StatefulSet"), "dnslb-0").daemon_flags(
-        {"dnslb-founder": {"pod": "dnslb-0"}}
-    )
-    assert flags == ["-raft-bootstrap", "-debug", "-owner-id", "two words"]
+    command = Pod(find_manifest(manifests, "StatefulSet"), "dnslb-0").command({}, ["dnslb"])
+    assert command == ["dnslb", "-debug", "-owner-id", "two words"]
 
 
 @pytest.mark.parametrize("election", ELECTIONS)

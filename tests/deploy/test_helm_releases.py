@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.manifests import CHART_DIR, PREVIOUS_CHART, Pod
+from tests.deploy.manifests import CHART_DIR, PREVIOUS_CHART, Manifest, Pod
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 pytestmark = pytest.mark.slow
@@ -58,17 +58,23 @@ def write_parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
     return directory
 
 
-def create_volume_claim(kube_namespace: KubeNamespace, pod: str) -> None:
-    """Create a member's claim as the StatefulSet controller does."""
-    labels = kube_namespace.get("StatefulSet", "dnslb")["spec"]["selector"]["matchLabels"]
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    kube_namespace.create(
-        "PersistentVolumeClaim", f"data-{pod}", metadata={"labels": labels}, spec=spec
-    )
+def first_member_count(kube_namespace: KubeNamespace) -> int:
+    pod = Pod(kube_namespace.get("StatefulSet", "dnslb"), "dnslb-0")
+    return pod.build_environ({}).get("RAFT_FIRST_MEMBERS", "").count("=")
+
+
+def remove_bootstrap_settings(workload: Manifest) -> None:
+    """Remove what the previous chart and this one do differently to bootstrap a cluster."""
+    (container,) = workload["spec"]["template"]["spec"]["containers"]
+    names = ("FOUNDER", "FOUNDER_UNTIL", "RAFT_FIRST_MEMBERS")
+    container["env"] = [variable for variable in container["env"] if variable["name"] not in names]
+    container.pop("command", None)
+    container.pop("args", None)
 
 
 @pytest.mark.parametrize(
-    ("election", "reuse_flag"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
+    ("election", "reuse_flag"),
+    [("raft", "--reset-then-reuse-values"), ("raft", "--reuse-values"), ("k8s", "--reuse-values")],
 )
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
     kube_namespace: KubeNamespace, election: str, reuse_flag: str
@@ -79,7 +85,9 @@ def test_upgrade_from_the_previous_chart_keeps_the_workload(
     old_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     deploy_chart(kube_namespace, reuse_flag)
     new_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
+    assert Pod(new_workload, "dnslb-0").command({}, ["dnslb"]) == ["dnslb"]
     for workload in (old_workload, new_workload):
+        remove_bootstrap_settings(workload)
         workload["spec"].pop("strategy", None)  # Changing it restarts no pod.
     assert (new_workload["metadata"]["uid"], new_workload["spec"]) == (
         old_workload["metadata"]["uid"],
@@ -129,7 +137,7 @@ def test_dependency_enabled_by_an_upgrade_bootstraps(
         kube_namespace, "--set", "dnslb.enabled=true,global.region=eu", chart=parent_chart_dir
     )
     assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 3
-    assert kube_namespace.get("ConfigMap", "dnslb-founder")["data"]["pod"] == "dnslb-0"
+    assert first_member_count(kube_namespace) == 3
 
 
 def test_aliases_with_components_select_only_their_own_pods(
@@ -157,24 +165,14 @@ def test_aliases_with_components_select_only_their_own_pods(
             assert [n for n in names if selector.items() <= pod_labels[n].items()] == [name]
 
 
-def test_scaling_up_from_zero_bootstraps_only_without_volumes(
+def test_scaling_up_from_zero_bootstraps(
     kube_namespace: KubeNamespace,
 ) -> None:
     notes = deploy_chart(kube_namespace, "--set", "replicaCount=0")
     assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
     assert "has no replicas" in notes
-    kube_namespace.delete("ConfigMap", "dnslb-founder")
     deploy_chart(kube_namespace, "--set", "replicaCount=3")
-    assert kube_namespace.get("ConfigMap", "dnslb-founder") is not None
-
-    create_volume_claim(kube_namespace, "dnslb-2")
-    kube_namespace.delete("ConfigMap", "dnslb-founder")
-    deploy_chart(kube_namespace, "--set", "replicas=0")
-    assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
-    deploy_chart(kube_namespace, "--set", "replicas=3")
-    assert kube_namespace.get("ConfigMap", "dnslb-founder") is None
-    deploy_chart(kube_namespace, "--set", "fullnameOverride=renamed")
-    assert kube_namespace.get("ConfigMap", "renamed-founder") is None
+    assert first_member_count(kube_namespace) == 3
 
 
 @pytest.mark.parametrize("secret_name", ["dnslb-provider", "dnslb-tls"])
@@ -187,14 +185,6 @@ def test_installation_without_a_secret_is_refused(
         f"Secret {secret_name} not found in namespace {kube_namespace.name}"
         in deploy_expecting_error(kube_namespace)
     )
-
-
-def test_bootstrap_configmap_created_by_hand_is_left_unchanged(
-    kube_namespace: KubeNamespace,
-) -> None:
-    config_map = kube_namespace.create("ConfigMap", "dnslb-founder", data={"pod": "dnslb-1"})
-    deploy_chart(kube_namespace)
-    assert kube_namespace.get("ConfigMap", "dnslb-founder") == config_map
 
 
 def test_upgrade_refuses_another_volume_size(kube_namespace: KubeNamespace) -> None:

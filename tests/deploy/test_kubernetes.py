@@ -213,31 +213,16 @@ def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: KubeNamesp
 
 def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(manifests: list[Manifest]) -> None:
     """``kubectl exec`` has a pod's variables, but not the arguments of its process."""
-    manifest = find_workload(manifests)
-    if manifest["kind"] == "StatefulSet":
-        assert Pod(manifest, "dnslb-0").daemon_flags({}) == []
-    else:
-        assert "args" not in Pod(manifest, "dnslb-0").container
+    assert Pod(find_workload(manifests), "dnslb-0").command({}, ["dnslb"]) == ["dnslb"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "bootstrap_data", "should_bootstrap"),
-    [
-        ("dnslb-0", {"pod": "dnslb-0"}, True),
-        ("dnslb-0", {"pod": "dnslb-0", "until": "9999999999"}, True),
-        ("dnslb-0", {"pod": "dnslb-0", "until": "1700000000"}, False),
-        ("dnslb-1", {"pod": "dnslb-0"}, False),
-        ("dnslb-0", None, False),
-    ],
-)
-def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
-    name: str, bootstrap_data: dict[str, str] | None, should_bootstrap: bool
-) -> None:
-    """Otherwise a member that lost its volume would bootstrap a second cluster."""
-    config_maps = {} if bootstrap_data is None else {"dnslb-founder": bootstrap_data}
-    flags = Pod(find_workload(render_kustomize("raft")), name).daemon_flags(config_maps)
-    assert flags == ["-raft-bootstrap"] * should_bootstrap
+def test_every_pod_is_a_first_member_at_its_raft_address() -> None:
+    """Otherwise a member that lost its volume could bootstrap a second cluster."""
+    workload = find_workload(render_kustomize("raft"))
+    pods = (Pod(workload, f"dnslb-{i}") for i in range(workload["spec"]["replicas"]))
+    environs = [pod.build_environ({}) for pod in pods]
+    expected = ",".join(f"{e['INSTANCE_ID']}={e['RAFT_ADDRESS']}" for e in environs)
+    assert {environ["RAFT_FIRST_MEMBERS"] for environ in environs} == {expected}
 
 
 @pytest.mark.slow

@@ -63,10 +63,10 @@ class UpgradeSite:
         self.shell = StubbedShell(self.directory, stubs, self.directory)
 
     def install(self) -> None:
-        """Install the previous release with the commands of the guide."""
+        """Install the previous release with the commands of its own guide."""
         guide = f"docs/deploy/{self.installer}/README.md"
         for heading in ("What you need", _HEADING_BY_ELECTION[self.election]):
-            for script in section_commands(guide, heading):
+            for script in section_commands(guide, heading, self.directory / "old"):
                 self.shell.run(f"cd old\n{script}")
 
     def start_upgrade(self) -> None:

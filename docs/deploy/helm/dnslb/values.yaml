@@ -61,9 +61,6 @@ extraVolumeMounts: []
 raft:
   # An existing Secret with ca.crt, and POD.crt and POD.key for each member (see `dnslb pki`).
   tlsSecret: dnslb-tls
-  # Empty: `helm install` lets the first pod bootstrap the cluster. With tools that only render the
-  # chart (Argo CD), create a ConfigMap whose key `pod` names that pod, and set its name here.
-  founderConfigMap: ""
   # Immutable after installation. To resize the volumes, see docs/deploy/helm/README.md.
   storage:
     size: 1Gi

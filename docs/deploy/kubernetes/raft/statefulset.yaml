@@ -49,18 +49,6 @@ spec:
       containers:
         - name: dnslb
           image: dnslb
-          command: [/bin/sh, -c]
-          args:
-            # Only the pod named in this ConfigMap may bootstrap the cluster, with an empty volume
-            # and before the deadline stored there. Otherwise, a member that later lost its volume
-            # would bootstrap a second cluster.
-            - |
-              if [ "$POD_NAME" = "$FOUNDER" ] && [ "$(date +%s)" -lt "${FOUNDER_UNTIL:-9999999999}" ]; then
-                set -- -raft-bootstrap "$@"
-              fi
-              exec dnslb "$@"
-            # Arguments after this name are passed to dnslb as flags.
-            - dnslb
           # Settings are environment variables, so that `dnslb plan` and other commands run with
           # `kubectl exec` see them too. The name is the flag in upper case, with _ for -.
           env:
@@ -92,18 +80,9 @@ spec:
               value: /etc/dnslb/tls/$(POD_NAME).crt
             - name: RAFT_KEY
               value: /etc/dnslb/tls/$(POD_NAME).key
-            - name: FOUNDER
-              valueFrom:
-                configMapKeyRef:
-                  name: dnslb-founder
-                  key: pod
-                  optional: true
-            - name: FOUNDER_UNTIL
-              valueFrom:
-                configMapKeyRef:
-                  name: dnslb-founder
-                  key: until
-                  optional: true
+            # These pods bootstrap a cluster only if none of them belongs to one.
+            - name: RAFT_FIRST_MEMBERS
+              value: dnslb-0=dnslb-0.dnslb-raft:3648,dnslb-1=dnslb-1.dnslb-raft:3648,dnslb-2=dnslb-2.dnslb-raft:3648
           ports:
             - name: raft
               containerPort: 3648

@@ -58,18 +58,10 @@ chart's of the same name, because server-side apply (Helm 4) rejects duplicates.
   value: /etc/dnslb/tls/$(POD_NAME).crt
 - name: RAFT_KEY
   value: /etc/dnslb/tls/$(POD_NAME).key
-- name: FOUNDER
-  valueFrom:
-    configMapKeyRef:
-      name: {{ include "dnslb.founder" . | quote }}
-      key: pod
-      optional: true
-- name: FOUNDER_UNTIL
-  valueFrom:
-    configMapKeyRef:
-      name: {{ include "dnslb.founder" . | quote }}
-      key: until
-      optional: true
+{{- with include "dnslb.firstMembers" . }}
+- name: RAFT_FIRST_MEMBERS
+  value: {{ . | quote }}
+{{- end }}
 {{- if .Values.agents.enabled }}
 - name: HEALTHD_LISTEN
   value: 0.0.0.0:8443
@@ -81,4 +73,28 @@ chart's of the same name, because server-side apply (Helm 4) rejects duplicates.
   value: /etc/dnslb/tls/$(POD_NAME).key
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Every pod as ID=ADDRESS. They bootstrap a cluster only if none of them belongs to one, so a pod
+that loses its volume never starts a second cluster. Empty if the values have their own bootstrap
+settings, or a RAFT_ADDRESS that is not known until the pod runs. */}}
+{{- define "dnslb.firstMembers" -}}
+{{- $name := include "dnslb.name" . -}}
+{{- $address := printf "$(POD_NAME).%s-raft:3648" $name -}}
+{{- range .Values.extraEnv -}}
+{{- if eq .name "RAFT_ADDRESS" -}}
+{{- $address = .value | default "" -}}
+{{- end -}}
+{{- end -}}
+{{- $isKnown := and (contains "$(POD_NAME)" $address) (not (contains "$(" (replace "$(POD_NAME)" "" $address))) -}}
+{{- $inPod := regexMatch "(?i)raft.(bootstrap|first.members)" (toYaml (list .Values.extraEnv .Values.extraArgs)) -}}
+{{- $inFile := regexMatch "(?m)^\\s*raft-(bootstrap|first-members)" (.Values.config | default "") -}}
+{{- $members := list -}}
+{{- if and $isKnown (not $inPod) (not $inFile) -}}
+{{- range until (int (include "dnslb.replicas" .)) -}}
+{{- $pod := printf "%s-%d" $name . -}}
+{{- $members = append $members (printf "%s=%s" $pod (replace "$(POD_NAME)" $pod $address)) -}}
+{{- end -}}
+{{- end -}}
+{{- join "," $members -}}
 {{- end }}

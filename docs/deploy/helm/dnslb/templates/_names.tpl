@@ -44,10 +44,6 @@ app.kubernetes.io/component: {{ . | quote }}
 {{- .Values.k8s.lockName | default (include "dnslb.name" .) -}}
 {{- end }}
 
-{{- define "dnslb.founder" -}}
-{{- .Values.raft.founderConfigMap | default (printf "%s-founder" (include "dnslb.name" .)) -}}
-{{- end }}
-
 {{/* Tests for null, because `default` would also replace 0. */}}
 {{- define "dnslb.replicas" -}}
 {{- $given := list -}}
@@ -60,29 +56,6 @@ app.kubernetes.io/component: {{ . | quote }}
 {{- fail "replicas and replicaCount are aliases but have different values: set only one" -}}
 {{- end -}}
 {{- append $given (eq .Values.election "raft" | ternary 3 2) | first -}}
-{{- end }}
-
-{{/* Non-empty if the Raft cluster has yet to be bootstrapped. That is also the case in an upgrade
-that enables this chart as a dependency, or scales up an installation that never had a pod. A member's
-volume rules it out, and so does a lookup that cannot see the namespace (`helm template`). */}}
-{{- define "dnslb.needsBootstrap" -}}
-{{- $name := include "dnslb.name" . -}}
-{{- $namespace := .Release.Namespace -}}
-{{- $new := .Release.IsInstall -}}
-{{- if and (not $new) (lookup "v1" "ConfigMap" $namespace "kube-root-ca.crt") -}}
-{{- $new = not (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" $namespace $name)) -}}
-{{- if $new -}}
-{{- $selector := include "dnslb.selector" . | fromYaml -}}
-{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items -}}
-{{- /* Also match by labels, which stay the same when a name override changes. */ -}}
-{{- $labels := pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
-{{- if or (deepEqual $labels $selector) (regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name) -}}
-{{- $new = false -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- if $new }}true{{ end -}}
 {{- end }}
 
 {{/* Converts a size to MiB for comparison, because Kubernetes may store 1Gi as 1024Mi. */}}

@@ -28,21 +28,10 @@ spec:
       automountServiceAccountToken: {{ not (empty (include "dnslb.discovers" .)) }}
       containers:
         - {{- include "dnslb.container" . | nindent 10 }}
-          command: [/bin/sh, -c]
+          {{- with .Values.extraArgs }}
           args:
-            # Only the pod named in this ConfigMap may bootstrap the cluster, with an empty volume
-            # and before the deadline stored there. Otherwise, a member that later lost its volume
-            # would bootstrap a second cluster.
-            - |
-              if [ "$POD_NAME" = "$FOUNDER" ] && [ "$(date +%s)" -lt "${FOUNDER_UNTIL:-9999999999}" ]; then
-                set -- -raft-bootstrap "$@"
-              fi
-              exec dnslb "$@"
-            # Arguments after this name are passed to dnslb as flags.
-            - dnslb
-            {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
-            {{- end }}
+          {{- end }}
           env:
             {{- include "dnslb.env" . | nindent 12 }}
           ports:
