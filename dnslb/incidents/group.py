@@ -45,6 +45,8 @@ class AlertGroup:
     """Whether all its alerts were gone at some time after `rang_mono`."""
     has_found_failing_servers: bool = False
     """Whether `Incident.failing_servers` was set at some time after `rang_mono`."""
+    lost_addresses: AbstractSet[str] = frozenset()
+    """Its failed addresses that were down in most of their names when it opened."""
     relapses: Relapses = field(default_factory=Relapses)
     """Which of its names have recovered, and failed again."""
     spread_mono: float = -math.inf

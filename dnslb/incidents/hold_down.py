@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 
 from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import entry_of
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.current_time import Now
 from dnslb.model.state.table_rows import FiringTimes
 from dnslb.model.views.status import Severity
@@ -19,6 +19,8 @@ WARNING_HOLD_DOWN_S = 60.0
 """The hold-down of a warning: its total time within two minutes. Those of a restart end sooner."""
 _HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_HOLD_DOWN_S}
 _WINDOW_S_BY_SEVERITY = {"critical": 60.0, "warning": 120.0}
+_UNBROKEN_WARNING = (Kind.DEGRADED, "warning")
+"""Its hold-down begins again with each failure, since `unstable` reports repeated short ones."""
 GAP_S_MAX = 5.0
 """The most that one sample counts for, if a stall or a leader change has delayed it."""
 STORED_MAX = 100
@@ -50,6 +52,8 @@ class HoldDownTracker:
         for sample_key in severity_by_key.items():
             samples = self._samples_by_key.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono
+            if not is_continuous and (sample_key[0].kind, sample_key[1]) == _UNBROKEN_WARNING:
+                samples.clear()
             samples.append((mono, min(mono - prev_mono, GAP_S_MAX) if is_continuous else SAMPLE_S))
         for (key, severity), samples in list(self._samples_by_key.items()):
             while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[severity]:

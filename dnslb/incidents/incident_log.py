@@ -393,6 +393,9 @@ class IncidentLog:
         group.receipts = Receipts()
         group.ring(now.mono)
         group.may_have_shared_id = bool(shared_id)
+        group.lost_addresses = self._results.lost_addresses(
+            {a for p in problems for a in p.addresses}
+        )
         group.first_suspects = frozenset().union(*(problem.suspects for problem in problems))
         for key in keys:
             self._add(key, group, now)

@@ -14,6 +14,9 @@ is compared with the last time at which the page took in such a name.
 A name whose failover a rollout blocks joins the page of another name that is down with the same
 addresses, if all of its own have a down vote. The same applies to its IPv4 addresses and a page for
 `family-down`. Its alert fires a minute later than the other name's, so it gets that much longer.
+
+A warning stands for all further names of its servers, with one exception. If it was sent for a few
+broken websites, it does not cover a server that later fails in most of its names.
 """
 
 from __future__ import annotations
@@ -35,6 +38,8 @@ INTAKE_S = 20.0
 """For how long after it opens or worsens a page takes in any name of its servers."""
 ASSUMED_FAILURE_S = 140.0
 """For how long after that moment the servers count as failing without further evidence."""
+_SPREAD_S = 30.0
+"""By then, a server's failure has reached most of its names. A warning's hold-down is longer."""
 _BLOCKED_DELAY_S = 60.0
 """How long the watchdog lets a name's health be unknown before it reports a blocked failover."""
 
@@ -49,8 +54,10 @@ class Intake:
 
     def admits(self, problem: Problem) -> bool:
         """Return whether a problem of the same servers may join without a further message."""
-        if self._group.incident.severity != "critical" or not problem.failing_name:
+        if not problem.failing_name:
             return True
+        if self._group.incident.severity != "critical":
+            return problem.severity == "critical" or self._covers_warning(problem)
         reported_stage = self._stage_by_name.get(problem.failing_name, -1)
         return reported_stage >= _stage(problem.root, problem.severity) or self.is_open_to(problem)
 
@@ -100,6 +107,17 @@ class Intake:
             and problem.name not in servers.passed_names
             and _stage(problem.root, problem.severity) <= self._worst_stage
         )
+
+    def _covers_warning(self, problem: Problem) -> bool:
+        """Return whether a warning about some servers also stands for their failure in a name."""
+        is_new = self._now.mono - self._group.rang_mono <= INTAKE_S
+        if is_new or problem.name in self._stage_by_name:
+            return True
+        unreported = problem.addresses - self._group.lost_addresses
+        if not unreported:
+            return True
+        is_settled = self._now.wall - problem.failed_wall >= _SPREAD_S
+        return is_settled and not self._results.lost_addresses(unreported)
 
     def _is_open_to_repeated_outages(self, name: str, first_failure_wall: float) -> bool:
         first_failure_mono = self._now.mono - (self._now.wall - first_failure_wall)

@@ -22,6 +22,7 @@ GetClusterReason = Callable[[str, str], str]
 """Returns why the cluster cannot evaluate the alert with a kind and subject, or "" if it can."""
 
 STILL_IN_DNS = "the failed address is not known to have left DNS"
+_REPORTED_ELSEWHERE = "the failure is now reported in another alert"
 
 
 def unresolved_reason(
@@ -216,6 +217,9 @@ def _health_reason(
         return _unknown_name_reason(view)
     if kind == Kind.ALL_DOWN or view.healthy_count == view.total:
         return ""
+    is_unstable = any(one.address in view.down_since for one in view.repeated_failures)
+    if kind == Kind.DEGRADED and is_unstable:
+        return _REPORTED_ELSEWHERE
     if kind in (Kind.FAILOVER_BLOCKED, Kind.FAMILY_DOWN) and view.serves_unknown_ipv4:
         return _unchecked(f"the health of the IPv4 addresses of {view.name} is unknown")
     # A blocked failover without addresses was about a name of unknown health, which has ended.
@@ -243,7 +247,7 @@ def _outage_reason(status: Status, names: Iterable[str], addresses: frozenset[st
             return reason
         # A follower's outage alert gives way to the leader's, which may have another subject.
         if any(down.address in addresses for down in view.down_addresses):
-            return "the failure is now reported in another alert"
+            return _REPORTED_ELSEWHERE
         if may_serve_failure(view, addresses):
             return STILL_IN_DNS
     return _quorum_reason(status)

@@ -137,6 +137,11 @@ class WebsiteResults:
         """Return the number of names that are down on an address."""
         return sum(address in view.down_since for view in self._views_by_address.get(address, ()))
 
+    def lost_addresses(self, addresses: Iterable[str]) -> set[str]:
+        """Return those of ``addresses`` that are down in more than half of their names."""
+        by_address = self._views_by_address
+        return {a for a in addresses if 2 * self.count_down(a) > len(by_address.get(a, ()))}
+
     def are_most_failing(self, address: str, since_wall: float, now: Now) -> bool:
         """Return whether most websites fail on an address: of all, or of those checked since."""
         websites = self._websites(address)

@@ -1,7 +1,7 @@
 """Judges names that stay up, but are short of working servers.
 
-- ``silent``: servers that all keep failing in turn cause a page, and the failure of more than half
-  of a name's servers causes a message.
+- ``silent``: servers that all keep failing in turn cause a page, and failures that leave a name one
+  server, or fewer than half, cause a message.
 - ``missing``: flap damping keeps none of the servers that fail in turn out of DNS.
 
 Only undisturbed stretches count, because a new process begins to count again.
@@ -55,7 +55,7 @@ class CapacityOracle:
                     undamped_from[fqdn] = expectations.undamped_from.get(fqdn, now)
                 if any(are_in_turn):
                     stretch.due_at_by_severity.setdefault("critical", now + MESSAGE_S)
-            if self._has_lost_most_servers(balancer):
+            if self._is_short_of_servers(balancer):
                 stretch.due_at_by_severity.setdefault("warning", now + MESSAGE_S)
             else:
                 stretch.due_at_by_severity.pop("warning", None)
@@ -104,7 +104,7 @@ class CapacityOracle:
             for times in times_by_server.values()
         )
 
-    def _has_lost_most_servers(self, balancer: Balancer) -> bool:
+    def _is_short_of_servers(self, balancer: Balancer) -> bool:
         now = self._truth.now()
         down_from = self._oracle.bounds_by_fqdn[balancer.name.fqdn].down_from
         failed_count = sum(
@@ -112,7 +112,8 @@ class CapacityOracle:
             for entry in balancer.listed_entries
             if balancer.trusted_from(entry) < now
         )
-        return 2 * failed_count > len(balancer.listed_entries)
+        other_count = len(balancer.listed_entries) - failed_count
+        return failed_count > other_count or failed_count == other_count == 1
 
     def _require_messages(self, fqdn: str, stretch: _Stretch) -> None:
         for severity, due_at in stretch.due_at_by_severity.items():

@@ -35,7 +35,7 @@ MUTATIONS = {
         "dnslb.decide.changes.withdrawals.credible_failures", lambda *_: frozenset(), "stuck"
     ),
     "two failed servers of three are not reported": Mutation(
-        "dnslb.decide.status.alerts.balancers.has_lost_most_servers", lambda *_: False, "no warning"
+        "dnslb.decide.status.alerts.balancers.is_short_of_servers", lambda *_: False, "no warning"
     ),
     "servers that fail in turn are damped, and page nobody": Mutation(
         "dnslb.decide.health.damping.FlapDamper.is_flapping", lambda *_: False, "missing"

@@ -77,11 +77,12 @@ def test_page_briefly_takes_in_the_names_that_have_the_same_failed_server(
     assert start.pages_within(50) == [f"firing failover blocked ({LATER})"] * page_count
 
 
-def test_withdrawal_of_one_server_sends_no_message():
+def test_withdrawal_of_one_of_two_servers_sends_only_a_warning():
     start = FirstStart((A, B), (A, B))
     assert start.messages_within(45) == []
     start.sim.is_waiting = False
-    assert start.messages_within(90) == []
+    assert start.messages_within(90) == [f"firing endpoint failure ({B} in {FIRST} and {LATER})"]
+    assert [incident.severity for incident in start.log.incidents] == ["warning"]
     assert start.sim.dns(FIRST) == start.sim.dns(LATER) == (A,)
 
 

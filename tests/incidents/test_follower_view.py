@@ -46,7 +46,7 @@ def roots(status: Status) -> set[tuple[str, str]]:
 
 def test_own_outage_with_the_same_subject_does_not_hide_the_leaders():
     status = follow(status_after(SHOP_1, IMG_1), outage(IMG_1, SHOP))
-    assert roots(status) == {("critical", IMG_1), ("info", f"{IMG_1} (2)")}
+    assert roots(status) == {("critical", IMG_1), ("warning", f"{IMG_1} (2)")}
     causes = {alert.subject: alert.part_of for alert in status.attention if alert.part_of}
     assert causes == {SHOP: IMG_1, IMG: f"{IMG_1} (2)"}
     assert problems_by_key(status.with_own_alerts())["all-down", SHOP].name == SHOP

@@ -40,7 +40,10 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [
+        f"firing endpoint failure ({IP_C} in shop.example.org)",
+        f"resolved outage ({WWW})",
+    ]
 
 
 @pytest.mark.parametrize("vote", ["up", "down"])
@@ -141,7 +144,7 @@ def test_page_does_not_wait_for_a_site_that_failed_earlier():
         make_balancer(API, site_endpoint("ams", IP_C)),
     )
     notifier.sim.vote_all({A: "down"})
-    assert notifier.collect_incidents(70) == [f"firing endpoint failure ({A} in {WWW})"]
+    assert notifier.collect_incidents(70) == [f"firing endpoint failure (fra in {WWW})"]
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({B: "up"})
@@ -419,7 +422,10 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failur
     assert notifier.collect_incidents(70) == []
     notifier.sim.refuse_writes(None)
     notifier.sim.command("sync")
-    assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [
+        "resolved zone error (example.org)",
+        f"firing endpoint failure ({A} in {WWW})",
+    ]
 
 
 def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
@@ -742,7 +748,9 @@ def test_overload_of_shared_servers_is_one_page_even_if_it_becomes_an_outage():
     assert [incident.severity for incident in notifier.log.incidents] == ["critical"]
 
 
-@pytest.mark.parametrize(("name_count", "text"), [(2, "More than half"), (12, "2 of 3 servers")])
+@pytest.mark.parametrize(
+    ("name_count", "text"), [(2, "Few working servers"), (12, "2 of 3 servers")]
+)
 def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, text):
     names = (f"n{i}.example.org" for i in range(name_count))
     notifier = NotifyingController(*(make_balancer(name, A, B, IP_C) for name in names))

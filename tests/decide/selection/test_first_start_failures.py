@@ -54,6 +54,9 @@ def restart(sim: ControllerSim) -> ControllerSim:
     return ControllerSim(sim.settings, state=sim.state, records=sim.records).start()
 
 
+ONE_SERVER_LEFT = {"outage": "warning", "degraded": "warning"}
+
+
 def urgent_alerts(sim: ControllerSim) -> dict[str, str]:
     return {a.kind: a.severity for a in sim.status.attention if a.severity != "info"}
 
@@ -67,7 +70,7 @@ def outage_alert(sim: ControllerSim) -> StatusAlert:
 def test_failed_server_is_withdrawn_without_approval_and_returns(make) -> None:
     sim = first_start(A, B, make=make)
     run(sim, {A}, 60)
-    assert (sim.dns(WWW), sim.held_ids(), urgent_alerts(sim)) == ((B,), [], {})
+    assert (sim.dns(WWW), sim.held_ids(), urgent_alerts(sim)) == ((B,), [], ONE_SERVER_LEFT)
     assert [e.verdict.state for e in sim.status.loadbalancers[WWW].endpoints] == ["down", "up"]
     run(sim, ())
     assert sim.dns(WWW) == (A, B)
@@ -106,7 +109,7 @@ def test_server_that_may_work_stays_if_only_a_broken_one_passes(working, broken)
 def test_server_that_fails_over_every_protocol_is_withdrawn(responses) -> None:
     sim = first_start(A, B)
     respond(sim, {A: responses, B: WORKING})
-    assert (sim.dns(WWW), urgent_alerts(sim)) == ((B,), {})
+    assert (sim.dns(WWW), urgent_alerts(sim)) == ((B,), ONE_SERVER_LEFT)
 
 
 def test_withdrawn_server_that_starts_to_respond_but_fails_the_check_is_reported() -> None:
@@ -216,7 +219,7 @@ def test_drain_of_a_failed_server_ends_the_page() -> None:
     run(sim, {A, B})
     assert sim.command("drain", A, lb=WWW).ok
     run(sim, {A, B})
-    assert urgent_alerts(sim) == {}
+    assert urgent_alerts(sim) == ONE_SERVER_LEFT
 
 
 def test_replicas_that_fail_by_design_do_not_page() -> None:

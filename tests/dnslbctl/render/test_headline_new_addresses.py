@@ -10,7 +10,7 @@ FIRST, SECOND = "192.0.2.1", "192.0.2.2"
 
 
 @pytest.mark.parametrize(
-    ("vote", "label"), [("up", "UPDATING"), ("down", "DEGRADED"), ("unknown", "DEGRADED")]
+    ("vote", "label"), [("up", "UPDATING"), ("down", "ACTION REQUIRED"), ("unknown", "DEGRADED")]
 )
 def test_only_an_address_that_does_not_pass_degrades_the_headline(vote, label):
     lb = make_balancer("www.example.org", FIRST, SECOND, up_after_s=3.0)

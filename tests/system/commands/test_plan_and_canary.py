@@ -187,7 +187,10 @@ def test_canary_does_not_disturb_a_running_daemon(start_named: StartNamed, tmp_p
         status = instance.json("status")
         assert (status["role"], status["fenced"]) == ("leader", True)
         instance.wait(
-            lambda: {r["severity"] for r in instance.json("status")["attention"]} <= {"info"}
+            lambda: (
+                {r["kind"] for r in instance.json("status")["attention"] if r["severity"] != "info"}
+                == {"outage", "degraded"}
+            )
         )
         assert instance.stop() == 0
         assert dns_setup.foreign() == foreign_records

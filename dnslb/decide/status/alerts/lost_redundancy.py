@@ -1,6 +1,8 @@
-"""Decides whether a name that still works has lost most of its servers, and how urgent that is."""
+"""Decides whether a name that still works is short of working servers, and how urgent that is."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from dnslb.api.server_names import group_by_server
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -16,23 +18,44 @@ def may_be_firewalled(view: LoadBalancerView) -> bool:
     return view.lost_most_without_pass and view.state == "degraded" and not view.may_have_replicas
 
 
-def has_lost_most_servers(view: LoadBalancerView, settings: Settings) -> bool:
-    """Return whether over half of the undrained servers have failed, and no threshold is set.
+def is_short_of_servers(view: LoadBalancerView, settings: Settings) -> bool:
+    """Return whether failures have left a name with too few servers, and no threshold is set.
 
-    A server has failed if all of its addresses have. IPv6 addresses are ignored while none is
-    healthy, because the agents may have no IPv6; `family-down` reports their loss. A name with
-    `enough` or `role` is exempt, because its working replicas fail their checks.
+    That is so with one server, with fewer than half of the undrained ones, or with fewer than
+    `min-published`. A name with `enough` or `role` is exempt, because its working replicas fail
+    their checks.
     """
-    if view.state != "degraded" or len(view.down_addresses) < 2:
+    if view.state != "degraded" or not view.down_addresses:
         return False
     if view.name not in settings.by_name or view.may_have_replicas:
         return False
     if settings.warn_below or settings.is_warn_below_set:
         return False
+    if view.rule == "min-published" and any(d.address in view.desired for d in view.down_addresses):
+        return True
     addresses = [address for address in view.addresses if address not in view.excluded]
-    if "AAAA" not in map(rtype_of, view.healthy):
-        addresses = [address for address in addresses if rtype_of(address) != "AAAA"]
+    without_ipv6 = [address for address in addresses if rtype_of(address) != "AAAA"]
+    # Many clients have only IPv4, and an unnamed IPv6 address may be the same machine.
+    essential = without_ipv6 or addresses
+    failed_count, other_count = _count_servers(view, essential)
+    if failed_count and other_count == 1 and not _has_other_alert(view, essential):
+        return True
+    # The agents may have no IPv6, and `family-down` reports the loss of all those addresses.
+    if "AAAA" in map(rtype_of, view.healthy):
+        failed_count, other_count = _count_servers(view, addresses)
+    return failed_count > other_count
+
+
+def _has_other_alert(view: LoadBalancerView, addresses: Iterable[str]) -> bool:
+    """Return whether a failed address is reported as unstable, or its withdrawal as outstanding."""
+    unstable = {failures.address for failures in view.repeated_failures}
+    reported = {d.address for d in view.down_addresses if d.published or d.address in unstable}
+    return not reported.isdisjoint(addresses)
+
+
+def _count_servers(view: LoadBalancerView, addresses: Iterable[str]) -> tuple[int, int]:
+    """Return the number of servers on which all these addresses have failed, and of the others."""
     servers = group_by_server(addresses, view.server_by_address).values()
     down_addresses = {down.address for down in view.down_addresses}
     failed_count = sum(map(down_addresses.issuperset, servers))
-    return 2 * failed_count > len(servers)
+    return failed_count, len(servers) - failed_count

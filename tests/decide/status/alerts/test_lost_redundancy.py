@@ -1,4 +1,4 @@
-"""A name that has lost more than half of its servers raises a warning by default."""
+"""A name that is left with one server, or has lost most, raises a warning by default."""
 
 from __future__ import annotations
 
@@ -26,33 +26,48 @@ def severity_after(sim: ControllerSim, *failed: str) -> str:
 @pytest.mark.parametrize(
     ("priorities", "failed", "severity"),
     [
-        ([[A, B]], [A], "info"),
-        ([[A], [B]], [A], "info"),
+        ([[A, B]], [A], "warning"),
+        ([[A], [B]], [A], "warning"),
         ([[A, B, C]], [A], "info"),
         ([[A, B, C, D]], [A, B], "info"),
         ([[A, B, C]], [A, B], "warning"),
         ([[A, B], [C]], [A, B], "warning"),
         ([IPV6], [A6, B6], "warning"),
-        ([[A, A6, B]], [A, A6], "info"),
+        ([[A, A6, B]], [A, A6], "warning"),
+        ([[A, A6, B, B6]], [A, A6], "warning"),
+        ([[A, A6, B, B6]], [A6], "info"),
+        ([[A6, B6]], [A6], "warning"),
         ([[A, B, C, *IPV6]], [A, *IPV6], "info"),
         ([[A, B, C, *IPV6]], [A, B, *IPV6], "warning"),
         ([[A, B, C, *IPV6]], [A, A6, B, B6], "warning"),
     ],
 )
-def test_warning_needs_more_than_half_of_the_servers(priorities, failed, severity):
+def test_warning_needs_one_remaining_server_or_the_failure_of_most(priorities, failed, severity):
     assert severity_after(healthy_sim(settings_of(*priorities)), *failed) == severity
 
 
 def test_named_server_counts_once():
-    lb = replace(make_balancer(NAME, A, B, C), server_names=((A, "web1"), (B, "web1")))
+    lb = replace(make_balancer(NAME, A, B, C, D), server_names=((A, "web1"), (B, "web1")))
     assert severity_after(healthy_sim(settings(lb)), A, B) == "info"
 
 
-@pytest.mark.parametrize(("servers", "severity"), [([A, B, C], "info"), ([D, A, B, C], "warning")])
+@pytest.mark.parametrize(("servers", "severity"), [([D, A, B, C], "info"), ([D, A, B], "warning")])
 def test_drained_server_is_neither_failed_nor_available(servers, severity):
     sim = healthy_sim(settings_of(servers))
     assert sim.command("drain", servers[0]).ok
-    assert severity_after(sim, A, B) == severity
+    assert severity_after(sim, A) == severity
+
+
+def test_drain_that_leaves_one_server_raises_no_warning():
+    sim = healthy_sim(settings_of([A, B]))
+    assert sim.command("drain", A).ok
+    sim.vote_all({A: "down"})
+    sim.wait(2)
+    assert {alert.severity for alert in sim.status.attention} <= {"info"}
+
+
+def test_failed_server_that_min_published_keeps_raises_a_warning():
+    assert severity_after(healthy_sim(settings_of([A, B, C], min_published=3)), A) == "warning"
 
 
 def test_enough_replaces_the_default():
