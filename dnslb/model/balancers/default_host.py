@@ -15,9 +15,9 @@ from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Monitor
 
 HOSTS_PER_URL_MAX = 10
-"""A URL that more names share is a check of the server, and sends none of them.
+"""A URL that more names share with their own ``interval`` stays one check, and sends no name.
 
-Each name would otherwise add a request per second, which overloads a server with many names.
+dnslb keeps to that interval, so a check for each name could overload the server.
 """
 _SharedCheck = tuple[str, Monitor]
 """A targets file ("" for a listed endpoint), and a check without its default host."""
@@ -46,11 +46,14 @@ def without_default_host(monitor: Monitor) -> Monitor:
 
 
 def share_common_checks(lbs: Sequence[LoadBalancer]) -> tuple[LoadBalancer, ...]:
-    """Remove the default host from the checks that more than `HOSTS_PER_URL_MAX` names have."""
-    named_checks = {pair for lb in lbs for pair in _named_checks(lb)}
+    """Remove the default host from the checks that exceed `HOSTS_PER_URL_MAX`."""
+    named_checks = {pair for lb in lbs if lb.has_own_interval for pair in _named_checks(lb)}
     counts = Counter(check for check, _ in named_checks)
     common_checks = {check for check, count in counts.items() if count > HOSTS_PER_URL_MAX}
-    return tuple(_with_shared(lb, common_checks) if common_checks else lb for lb in lbs)
+    return tuple(
+        _with_shared(lb, common_checks) if common_checks and lb.has_own_interval else lb
+        for lb in lbs
+    )
 
 
 def _named_checks(lb: LoadBalancer) -> Iterator[tuple[_SharedCheck, str | None]]:

@@ -93,14 +93,15 @@ def test_go_agents_keep_checking_healthz(loader: ConfigLoader) -> None:
     assert list(matched.votes) == [UP, UP]
 
 
-@pytest.mark.parametrize("value", [f'["{URL}"]', '{ endpoints-from = "/etc/targets.json" }'])
-def test_url_of_many_names_stays_one_check(loader: ConfigLoader, value: str) -> None:
-    def distinct_hosts(count: int) -> set[str | None]:
-        names = "".join(f'"s{n}.example.org" = {value}\n' for n in range(count))
+@pytest.mark.parametrize("key", [f'endpoints = ["{URL}"]', 'endpoints-from = "/etc/targets.json"'])
+def test_url_of_many_names_stays_one_check_only_with_an_interval(loader, key):
+    def distinct_hosts(count: int, setting: str) -> set[str | None]:
+        names = "".join(f'"s{n}.example.org" = {{ {key}, {setting} }}\n' for n in range(count))
         return set(hosts(loader, f'[lb]\n"{WWW}" = ["http://192.0.2.1/own"]\n{names}'))
 
-    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX)
-    assert distinct_hosts(HOSTS_PER_URL_MAX + 1) == {WWW, None}
+    assert None not in distinct_hosts(HOSTS_PER_URL_MAX, "interval = 2")
+    assert None not in distinct_hosts(HOSTS_PER_URL_MAX + 1, "ttl = 30")
+    assert distinct_hosts(HOSTS_PER_URL_MAX + 1, "interval = 2") == {WWW, None}
 
 
 @pytest.mark.parametrize(
