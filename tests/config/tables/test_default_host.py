@@ -99,8 +99,8 @@ def test_url_of_many_names_stays_one_check_only_with_an_interval(loader, key):
         names = "".join(f'"s{n}.example.org" = {{ {key}, {setting} }}\n' for n in range(count))
         return set(hosts(loader, f'[lb]\n"{WWW}" = ["http://192.0.2.1/own"]\n{names}'))
 
-    assert None not in distinct_hosts(HOSTS_PER_URL_MAX, "interval = 2")
-    assert None not in distinct_hosts(HOSTS_PER_URL_MAX + 1, "ttl = 30")
+    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX, "interval = 2")
+    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX + 1, "ttl = 30")
     assert distinct_hosts(HOSTS_PER_URL_MAX + 1, "interval = 2") == {WWW, None}
 
 
