@@ -25,11 +25,7 @@ def is_short_of_servers(view: LoadBalancerView, settings: Settings) -> bool:
     `min-published`. A name with `enough` or `role` is exempt, because its working replicas fail
     their checks.
     """
-    if view.state != "degraded" or not view.down_addresses:
-        return False
-    if view.name not in settings.by_name or view.may_have_replicas:
-        return False
-    if settings.warn_below or settings.is_warn_below_set:
+    if not _has_default_warnings(view, settings):
         return False
     if view.rule == "min-published" and any(d.address in view.desired for d in view.down_addresses):
         return True
@@ -44,6 +40,28 @@ def is_short_of_servers(view: LoadBalancerView, settings: Settings) -> bool:
     if "AAAA" in map(rtype_of, view.healthy):
         failed_count, other_count = _count_servers(view, addresses)
     return failed_count > other_count
+
+
+def has_moved_to_standby(view: LoadBalancerView, settings: Settings) -> bool:
+    """Return whether failures have moved a name's addresses to a standby, and no threshold is set.
+
+    The guard does not hold that move, however many names make it, so the operator must hear of it.
+    """
+    if not _has_default_warnings(view, settings) or view.config.policy.is_cname:
+        return False
+    primaries = view.config.preferred_addresses
+    has_failed = any(down.address in primaries for down in view.down_addresses)
+    has_left = primaries.isdisjoint(view.desired)
+    return has_failed and has_left and not _has_other_alert(view, primaries)
+
+
+def _has_default_warnings(view: LoadBalancerView, settings: Settings) -> bool:
+    """Return whether a working name has failures that the default thresholds apply to."""
+    if view.state != "degraded" or not view.down_addresses:
+        return False
+    if view.name not in settings.by_name or view.may_have_replicas:
+        return False
+    return not (settings.warn_below or settings.is_warn_below_set)
 
 
 def _has_other_alert(view: LoadBalancerView, addresses: Iterable[str]) -> bool:
