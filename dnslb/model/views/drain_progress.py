@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.views.removed_addresses import RemovedRecord
-from dnslb.model.views.status import EndpointView, Status
+from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 
 class DrainProgress(NamedTuple):
@@ -39,9 +40,15 @@ def is_drained(view: EndpointView, operator: OperatorState) -> bool:
 def has_first_results(status: Status, selector: str) -> bool:
     """Return whether no name that ``selector`` may select still awaits its first check results."""
     new_views = (view for view in status.loadbalancers.values() if view.awaits_new_addresses)
-    is_selected = any(
-        endpoint_view.matches_selector(selector)
-        for view in new_views
-        for endpoint_view in view.endpoints
-    )
-    return status.gate is None and not is_selected
+    return status.gate is None and not _selects_any(selector, new_views)
+
+
+def awaits_website_checks(status: Status, selector: str) -> bool:
+    """Return whether a selected name is unknown only until its first website checks get a turn."""
+    views = status.loadbalancers.values()
+    queued_views = (view for view in views if view.awaits_new_addresses and view.awaits_page_checks)
+    return _selects_any(selector, queued_views)
+
+
+def _selects_any(selector: str, views: Iterable[LoadBalancerView]) -> bool:
+    return any(e.matches_selector(selector) for view in views for e in view.endpoints)
