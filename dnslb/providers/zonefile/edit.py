@@ -494,16 +494,21 @@ def _with_raised_serial(
         cause = f"{path}: the serial in the SOA record is not a plain number"
         raise WriteBlocked(Blocker(cause, "write it as a decimal number below 4294967296"))
     new_serial = str(next_serial(serial, floor_serial))
-    position = next(i for i, e in enumerate(entries) if e.rtype == "SOA")
-    soa = entries[position]
+    # Name servers accept a repeated SOA record only if all copies are equal.
+    return tuple(
+        _with_serial(e, new_serial, path) if e.rtype == "SOA" and e.owner == zone.zone else e
+        for e in entries
+    )
+
+
+def _with_serial(soa: ZoneFileEntry, new_serial: str, path: str) -> ZoneFileEntry:
     spans = word_spans(soa.text)[0 if soa.inherits_owner else 1 :]
     soa_pos = next(n for n, (a, b) in enumerate(spans) if soa.text[a:b].upper() in ("SOA", "TYPE6"))
     start, end = spans[soa_pos + 3]
     if soa.text[start:end] != soa.value:
         raise ProviderRefusal(f"{path}: the serial in the SOA record was not found")
     text = f"{soa.text[:start]}{new_serial}{soa.text[end:]}"
-    new_soa = soa._replace(text=text, value=new_serial)
-    return (*entries[:position], new_soa, *entries[position + 1 :])
+    return soa._replace(text=text, value=new_serial)
 
 
 RECORDS_MAX = 100

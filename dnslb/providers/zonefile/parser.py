@@ -158,7 +158,7 @@ def parse_zone_file(
 ) -> ZoneText:
     """Parse a zone file, with a separate entry for each record at ``names``.
 
-    Raises `ProviderRefusal` if the file does not have exactly one SOA record at ``zone``, or if a
+    Raises `ProviderRefusal` if the file has no SOA record at ``zone`` or two that differ, or if a
     record at ``names`` is invalid. The error gives the line, and uses ``path`` as the file's name.
     ``previous`` is another version of the file. It only saves time, for the lines that both have.
     """
@@ -191,11 +191,10 @@ def owners_and_types(
 
 def _scan_file(scan: _ZoneScanner, text: str) -> ZoneText:
     scan.read(text)
-    if not scan.soa_count and "\0" in text:
-        scan.raise_utf16_error()
-    if scan.soa_count != 1:
-        problem = "no SOA record" if not scan.soa_count else "more than one SOA record"
-        raise ProviderRefusal(f"{scan.path} has {problem}; expected exactly one at {scan.zone}")
+    if scan.soa_data is None:
+        if "\0" in text:
+            scan.raise_utf16_error()
+        raise ProviderRefusal(f"{scan.path} has no SOA record; expected exactly one at {scan.zone}")
     return ZoneText(
         zone=scan.zone,
         names=scan.names,
@@ -254,7 +253,8 @@ class _ZoneScanner:
         self.known_records: Mapping[str, ZoneFileEntry] = {}
         """Address records that have been parsed before, by their text."""
         self.dnssec_rtype = ""
-        self.soa_count = 0
+        self.soa_data: tuple[str, ...] | None = None
+        """The fields of the zone's SOA record, in a form that can be compared."""
         self.owner = f"{zone}."
         self.default_ttl: int | None = None
         self.inherits_ttl = True
@@ -406,7 +406,7 @@ class _ZoneScanner:
         self._flush_text_block(start)
         tokens = [self._text[pos + a : pos + b] for a, b in word_spans(self._text[pos:end])]
         if is_soa:
-            self.soa_count += 1
+            self._note_soa(start, tokens)
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
                 self.default_ttl = (_parse_ttl(tokens[6]) if len(tokens) > 6 else None) or 0
         inherited_ttl, stated_ttl = self._track_ttl(own_ttl)
@@ -423,6 +423,16 @@ class _ZoneScanner:
         self.entries.append(entry)
         self._block_start = end
         self._block_has_records = False
+
+    def _note_soa(self, start: int, words: list[str]) -> None:
+        """Note the zone's SOA record. It may be repeated, as at the end of a zone transfer."""
+        names = (_to_fqdn(word, self._origin) for word in words[:2])
+        serial = (word.lstrip("0") for word in words[2:3])
+        timers = (str(_parse_ttl(word) or word) for word in words[3:])
+        data = (*names, *serial, *timers)
+        if self.soa_data not in (None, data):
+            self._raise_at(start, "this SOA record differs from the first one; delete one of them")
+        self.soa_data = data
 
     def _note_zone_structure(self, owner: str, rtype: str, pos: int, end: int) -> None:
         """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
@@ -540,7 +550,7 @@ class _ZoneScanner:
         child_scan.default_ttl = self.default_ttl
         child_scan.last_ttl = self.last_ttl
         child_scan.read(self._include(file))
-        if child_scan.soa_count:
+        if child_scan.soa_data is not None:
             reason = f"the SOA record is in {file}; it must be in the zone file itself"
             self._raise_at(start, reason)
         for entry in child_scan.entries:

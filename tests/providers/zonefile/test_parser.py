@@ -43,7 +43,6 @@ def parse_a_records(text: str) -> list[tuple[str, int, str]]:
         ("; nothing\n", "no SOA record"),
         (WWW_LINE, "no SOA record"),
         (SOA_TEXT.replace("@ 60 SOA", "sub 60 SOA"), "no SOA record"),
-        (SOA_TEXT + SOA_TEXT, "more than one SOA record"),
         (SOA_TEXT + "www 60 A 192.0.2.256\n", r"line 3: invalid A record: 192\.0\.2\.256"),
         (SOA_TEXT + "www 60 A 192.0.2.1 192.0.2.2\n", "line 3: invalid A record"),
         (SOA_TEXT + "www 60 A 2001:db8::1\n", "line 3: invalid A record"),
