@@ -13,7 +13,7 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -48,6 +48,7 @@ from dnslb.cli.zones.plan_apply import (
     validate_plan_id,
 )
 from dnslb.cli.zones.plan_changes import change_lines, unhealthy_lines
+from dnslb.cli.zones.plan_delays import delay_notes, without_delays
 from dnslb.cli.zones.plan_sources import unplanned_names
 from dnslb.config.config import Config
 from dnslb.config.validation import find_pitfalls
@@ -70,7 +71,6 @@ OBSERVE_TIMEOUT_S = 300.0
 SETTLE_TIMEOUT_S = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
-_UP_AFTER_SLACK_S = 0.5
 _CHANGE_JSON_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
 _PROBLEM_FIELDS = ("severity", "subject", "sentence")
 _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
@@ -303,7 +303,7 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     elif exists(state_file):
         shutil.copyfile(state_file, state_dir / state_file.name)
     return replace(
-        config,
+        without_delays(config),
         raft=raft_config,
         agents=(config.instance_id,),
         dry_run=True,
@@ -316,8 +316,8 @@ def _isolated_config(config: Config, directory: Path) -> Config:
 
 
 async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFinding]]:
-    """Run an instance until it has settled, and return its status and the writes that would be
-    refused.
+    """Run an instance until it has settled, and return its status, the writes that would be
+    refused, and notes.
     """
     instance = Instance(config)
     refusals: list[ProviderFinding] = []
@@ -327,10 +327,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         with trio.move_on_after(OBSERVE_TIMEOUT_S) as timeout:
             await instance.parts.discovery.wait_for_sources()
             await wait_until_observed(instance, timeout)
-            up_after_s = max((lb.policy.up_after_s for lb in config.lbs_and_templates), default=0.0)
-            await trio.sleep(up_after_s + _UP_AFTER_SLACK_S)
-            # Wait for the health states to settle, which takes longer on a busy machine and for
-            # endpoints that have been flapping.
+            # Wait for the health states to settle, which takes longer on a busy machine.
             with trio.move_on_after(SETTLE_TIMEOUT_S):
                 await instance.status.wait_value(is_settled)
             refusals = await _find_write_refusals(instance)
@@ -342,7 +339,18 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         raise DnslbError(
             f"timed out after {OBSERVE_TIMEOUT_S:g} s waiting for health checks and zone reads"
         )
-    return status, refusals
+    return status, [*refusals, *_delay_findings(instance.parts.settings.current, status)]
+
+
+def _delay_findings(settings: Settings, status: Status) -> Iterator[ProviderFinding]:
+    """Yield a note for each change that a running dnslb may delay."""
+    for change in _open_changes(status):
+        if (lb := settings.by_name.get(change["name"])) is not None:
+            before, after = set(change["before"]), set(change["after"])
+            for note in delay_notes(
+                lb.policy, adds=bool(after - before), removes=bool(before - after)
+            ):
+                yield ProviderFinding("info", lb.name, note)
 
 
 async def wait_until_observed(instance: Instance, scope: trio.CancelScope) -> None:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from dnslb.cli.zones.plan import is_settled, run
+from dnslb.cli.zones.plan_delays import without_delays
+from dnslb.config.load import load_config
+from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.errors import DnslbError
 from dnslb.model.views.status import Status
 from tests.doubles.operations import ep, make_lb_view, make_status
@@ -67,3 +71,42 @@ def test_check_makes_a_critical_problem_an_error(tmp_path: Path) -> None:
         run([*flags, "--json", "--lb=www.example.net=none://192.0.2.1:80"])
     with pytest.raises(DnslbError, match="--check cannot be combined with --apply"):
         run([*flags, "--apply=b387be24e8e5"])
+
+
+DELAYED_NAME = """
+election = "singleton"
+provider = "file"
+verify-servers = "off"
+[lb."db.example.org"]
+endpoints = ["none://192.0.2.2:80", { monitor = "exec:///bin/false", address = "192.0.2.1" }]
+up-after = "1h"
+down-after = "30m"
+"""
+
+
+@pytest.mark.slow
+def test_plan_shows_the_result_of_delays_without_waiting(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "example.org.zone").write_text(
+        "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 192.0.2.53\ndb A 192.0.2.1\n"
+    )
+    (tmp_path / "dnslb.toml").write_text(DELAYED_NAME)
+    flags = [f"--config={tmp_path}/dnslb.toml", f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
+    assert run([*flags, "--json"]) == 2
+    plan = json.loads(capsys.readouterr().out)
+    assert [change["after"] for change in plan["changes"]] == [["192.0.2.2"]]
+    assert plan["notes"][-2:] == [
+        "db.example.org: an address is published once it has been up for 1h (up-after)",
+        "db.example.org: a failed address is withdrawn once it has been down for 30m (down-after)",
+    ]
+
+
+def test_skipping_delays_keeps_the_digests_that_a_cluster_compares(tmp_path: Path) -> None:
+    (tmp_path / "dnslb.toml").write_text(DELAYED_NAME)
+    config = load_config([f"--config={tmp_path}/dnslb.toml", f"--file-dir={tmp_path}"], {})
+    undelayed = without_delays(config)
+    assert undelayed.digest == config.digest
+    [configured_lb], [lb] = config.loadbalancers, undelayed.loadbalancers
+    assert lb.policy.up_after_s == lb.policy.down_after_s == 0
+    assert load_balancer_digests(lb) == load_balancer_digests(configured_lb)
