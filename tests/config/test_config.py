@@ -86,7 +86,7 @@ def test_number_of_reported_errors_is_capped(loader: ConfigLoader) -> None:
     problems = loader.problems(toml)
     assert problems[0] == "dnslb.toml:1: x0: unknown key" + REFERENCE_HINT
     assert len(problems) == PROBLEMS_MAX + 1
-    assert problems[-1] == "7 more errors are not shown"
+    assert problems[-1] == "stopped after 1000 errors; fix these to see the rest"
 
 
 def test_flag_overrides_environment_which_overrides_file(loader: ConfigLoader) -> None:

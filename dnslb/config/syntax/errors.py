@@ -37,14 +37,13 @@ class ConfigProblems(ConfigError):
 
 
 class ProblemCollector:
-    """Collects configuration errors and warnings up to a limit, and counts any further errors."""
+    """Collects configuration errors and warnings, and stops the load if there are too many errors."""
 
     def __init__(self) -> None:
         self._errors: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
         self._warnings_by_topic: dict[str, set[Problem]] = {}
         self._paths_by_name: dict[str, Path] = {}
-        self._omitted_count = 0
         self.errors_added = 0
         """The number of errors ever added. Unlike `error_count`, it also grows with a duplicate."""
         self.file_path: Path | None = None
@@ -54,12 +53,16 @@ class ProblemCollector:
         self.add(Problem(location, message, file))
 
     def add(self, problem: Problem) -> None:
-        """Record ``problem`` as an error."""
+        """Record ``problem`` as an error.
+
+        Raises `ConfigProblems` beyond `PROBLEMS_MAX` errors, because finding advice for each of
+        thousands more would take many seconds.
+        """
+        if len(self._errors) == PROBLEMS_MAX and problem not in self._errors:
+            note = Problem("", f"stopped after {PROBLEMS_MAX} errors; fix these to see the rest")
+            raise ConfigProblems((*self.problems, note), self.warnings)
         self.errors_added += 1
-        if len(self._errors) < PROBLEMS_MAX:
-            self._errors[problem] = None
-        else:
-            self._omitted_count += 1
+        self._errors[problem] = None
 
     @contextmanager
     def recording_errors(self, origin: Origin, *subpath: str | int) -> Iterator[None]:
@@ -99,9 +102,7 @@ class ProblemCollector:
     @property
     def problems(self) -> tuple[Problem, ...]:
         """All errors: first those of flags and variables, then those of the file by line."""
-        overflow_note = Problem("", f"{self._omitted_count} more errors are not shown")
-        sorted_problems = sorted(self._errors, key=_line_number)
-        return (*sorted_problems, overflow_note) if self._omitted_count else tuple(sorted_problems)
+        return tuple(sorted(self._errors, key=_line_number))
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -125,11 +126,10 @@ class ProblemCollector:
     def pop_errors_after(self, keep_count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``keep_count``.
 
-        Nothing is removed if one of them has no location (it affects the whole configuration), or
-        if some errors were dropped at the limit.
+        Nothing is removed if one of them has no location (it affects the whole configuration).
         """
         new_errors = tuple(self._errors)[keep_count:]
-        if self._omitted_count or not all(problem.place for problem in new_errors):
+        if not all(problem.place for problem in new_errors):
             return ()
         for problem in new_errors:
             del self._errors[problem]
@@ -138,7 +138,7 @@ class ProblemCollector:
     @property
     def error_count(self) -> int:
         """The number of errors recorded so far."""
-        return len(self._errors) + self._omitted_count
+        return len(self._errors)
 
     @property
     def has_errors(self) -> bool:

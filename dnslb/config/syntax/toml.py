@@ -14,8 +14,11 @@ from dnslb.errors import Problem
 from dnslb.model.typo_hints import lookalike_hint
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
-KEY_PARTS_MAX = 256
+KEY_PARTS_MAX = 16
 """The most parts of a dotted key. `tomllib` needs time and memory that are quadratic in them."""
+CONTAINERS_MAX = 200_000
+"""The most tables and lists: ten for each of 20,000 names. `tomllib` needs 1 kB for each."""
+_OVERLONG_KEY_RE = re.compile(r"\.[^.\n\[\]{},=]*+" * KEY_PARTS_MAX)
 _ERROR_POSITION_RE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
 _WORD_START_RE = re.compile(r"(?<![^\s=,\[{])[^\s=,\[{]*+\Z")
 _WORD_RE = re.compile(r"[^\s,\]}]*+")
@@ -36,9 +39,8 @@ def read_document(path: str) -> TomlDocument | Problem:
 
 def parse_document(name: str, text: str) -> TomlDocument | Problem:
     """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
-    if line_number := _line_of_overlong_key(text):
-        message = f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
-        return Problem(f"{name}:{line_number}", message)
+    if problem := _size_problem(name, text):
+        return problem
     try:
         return TomlDocument(name, text, tomllib.loads(text))
     except RecursionError:
@@ -62,19 +64,17 @@ def parse_document(name: str, text: str) -> TomlDocument | Problem:
         return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
 
 
-def _line_of_overlong_key(text: str) -> int:
-    """Return the line of the first key with more than `KEY_PARTS_MAX` parts, or 0."""
-    if all(line.count(".") < KEY_PARTS_MAX for line in text.split("\n")):
-        return 0
-    dot_count = 0
-    for kind, token, line_number in _tokenize(text):
-        if kind == "end":
-            break
-        if kind in ("mark", "newline"):
-            dot_count = dot_count + 1 if token == "." else 0
-        if dot_count == KEY_PARTS_MAX:
-            return line_number
-    return 0
+def _size_problem(name: str, text: str) -> Problem | None:
+    """Return an error if `tomllib` would need too much time or memory for ``text``."""
+    structure = _STRING_OR_COMMENT_RE.sub(lambda m: "\n" * m[0].count("\n"), _mask_escapes(text))
+    if match := _OVERLONG_KEY_RE.search(structure):
+        line_number = structure.count("\n", 0, match.start()) + 1
+        message = f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
+        return Problem(f"{name}:{line_number}", message)
+    if sum(map(structure.count, "[{.")) > CONTAINERS_MAX:
+        message = f"has more than {CONTAINERS_MAX} tables and lists (a dot in a key opens a table)"
+        return Problem(name, message)
+    return None
 
 
 def _syntax_hint(line: str, col: int, reason: str) -> str:
@@ -149,20 +149,22 @@ class FromFile:
         return FromFile(self.document, (*self.path, *path))
 
 
-# The pattern repeats no group, because each repetition would take some 200 bytes. An unterminated
+# The patterns repeat no group, because each repetition would take some 200 bytes. An unterminated
 # string matches too, so that invalid TOML is also scanned in linear time.
+_STRING = r"""
+      "{3}.*?(?:"{3,5}|\Z)
+    | '{3}.*?(?:'{3,5}|\Z)
+    | "[^"\n]*+"?
+    | '[^'\n]*+'?
+"""
+_STRING_OR_COMMENT_RE = re.compile(rf"{_STRING} | \#[^\n]*+", re.VERBOSE | re.DOTALL)
 _TOKEN_RE = re.compile(
-    r"""
+    rf"""
       (?P<blank>[ \t\r]++|\#[^\n]*+)
     | (?P<newline>\n)
-    | (?P<string>
-          "{3}.*?(?:"{3,5}|\Z)
-        | '{3}.*?(?:'{3,5}|\Z)
-        | "[^"\n]*+"?
-        | '[^'\n]*+'?
-      )
-    | (?P<mark>[\[\]{},=.])
-    | (?P<bare>[^\s\[\]{},=."'\#]++|.)
+    | (?P<string>{_STRING})
+    | (?P<mark>[\[\]{{}},=.])
+    | (?P<bare>[^\s\[\]{{}},=."'\#]++|.)
     """,
     re.VERBOSE | re.DOTALL,
 )
@@ -284,12 +286,15 @@ class _KeyLocator:
             self._line_by_key[path[:length]] = line_number
 
 
+def _mask_escapes(text: str) -> str:
+    """Hide the escapes that affect where a string ends, without moving any other character."""
+    return text.replace("\\\\", "__").replace('\\"', "__")
+
+
 def _tokenize(text: str) -> Iterator[tuple[str, str, int]]:
     """Yield the kind, text and line of each token, and then the end token indefinitely."""
     line_number = 1
-    # Hide the escapes that affect where a string ends, without moving any other character.
-    masked_text = text.replace("\\\\", "__").replace('\\"', "__")
-    for match in _TOKEN_RE.finditer(masked_text):
+    for match in _TOKEN_RE.finditer(_mask_escapes(text)):
         kind = match.lastgroup or ""
         token = text[match.start() : match.end()]
         if kind != "blank":

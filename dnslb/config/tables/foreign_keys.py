@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from functools import cache
 
 from dnslb.config.syntax.key_spelling import key_words
 from dnslb.config.tables.endpoint_advice import (
@@ -16,6 +17,8 @@ from dnslb.config.tables.endpoint_advice import (
     standby_with_checks_advice,
 )
 from dnslb.model.typo_hints import steering_hint
+
+_Words = frozenset[str]
 
 METRICS_PORT_NOTE = "For the port of dnslb's own metrics, move this key above the first table"
 NO_INCLUDE_TEXT = "a configuration file cannot include another file"
@@ -292,28 +295,30 @@ def without_filler_words(key: str) -> str:
     return "-".join(word for word in key_words(key) if word not in _FILLER_WORDS)
 
 
-def _singular_words(text: str) -> set[str]:
-    return {word.removesuffix("s") for word in key_words(text)}
+def _singular_words(text: str) -> _Words:
+    return frozenset(word.removesuffix("s") for word in key_words(text))
 
 
-def _matches_any(key: str, entries: Iterable[str]) -> bool:
-    words = _singular_words(without_filler_words(key))
-    for entry in entries:
-        entry_words = _singular_words(entry)
-        if words == entry_words or (entry.endswith("*") and words > entry_words):
-            return True
-        if words == _singular_words(_normalize(entry)):  # As in "zonefile".
-            return True
-    return False
+@cache
+def _spellings(entries: tuple[str, ...]) -> tuple[set[_Words], list[_Words]]:
+    """Return the words of all entries, also as one word; and of those that allow other words."""
+    exact = {_singular_words(text) for entry in entries for text in (entry, _normalize(entry))}
+    return exact, [_singular_words(entry) for entry in entries if entry.endswith("*")]
+
+
+def _matches_any(words: _Words, entries: tuple[str, ...]) -> bool:
+    exact, open_ended = _spellings(entries)
+    return words in exact or any(words > entry_words for entry_words in open_ended)
 
 
 def foreign_key_hint(key: str, *, is_in_lb: bool = False) -> str:
     """Return the advice for the subject of ``key``, to append to an error; or ""."""
+    words = _singular_words(without_filler_words(key))
     for advice, entries in _LB_KEYS_BY_ADVICE.items():
-        if _matches_any(key, entries):
+        if _matches_any(words, entries):
             return f"; {advice}" if is_in_lb else f'; {advice} (in a table [lb."NAME"])'
     for advice, entries in _OTHER_KEYS_BY_ADVICE.items():
-        if _matches_any(key, entries):
+        if _matches_any(words, entries):
             return f"; {advice}"
     return steering_hint(key)
 

@@ -42,13 +42,15 @@ class UnquotedName(NamedTuple):
 
 def find_unquoted_names(key: str, lb_value: object) -> list[UnquotedName]:
     """Find DNS names that lack quotes, as in ``www.example.org = [...]``."""
+    if "." in key:
+        return []
     unquoted_names = []
     # Beside a load balancer's keys, a string is more likely the value of an unknown key.
     has_lb_keys = isinstance(lb_value, dict) and any(
         _is_lb_key(label, child) or _is_endpoints_typo(label) for label, child in lb_value.items()
     )
     stack: list[tuple[tuple[str, ...], object]] = [((key,), lb_value)]
-    while stack and "." not in key:
+    while stack:
         path, table = stack.pop()
         if not isinstance(table, dict) or len(path) > DNS_LABELS_MAX:
             continue

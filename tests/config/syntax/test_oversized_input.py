@@ -4,7 +4,13 @@ import tracemalloc
 
 import pytest
 
-from dnslb.config.syntax.toml import KEY_PARTS_MAX, TomlDocument, locate_keys, parse_document
+from dnslb.config.syntax.toml import (
+    CONTAINERS_MAX,
+    KEY_PARTS_MAX,
+    TomlDocument,
+    locate_keys,
+    parse_document,
+)
 
 
 @pytest.mark.parametrize("line", ["KEY = 1", "[KEY]", "[[KEY]]", "x = { KEY = 1 }", "KEY"])
@@ -13,6 +19,20 @@ def test_key_with_too_many_parts_is_refused_before_parsing(loader, line, part):
     key = ".".join([part] * (KEY_PARTS_MAX + 1))
     [problem] = loader.problems("\n" + line.replace("KEY", key))
     assert problem.startswith("dnslb.toml:2: a key or unquoted value has more than")
+
+
+@pytest.mark.parametrize("line", ["k.a.a.a.a = 1", "[k.a.a.a]", "k = [[], {}, []]"])
+def test_file_with_too_many_tables_is_refused_before_parsing(loader, line):
+    # Parsing would fail at the second line, which repeats the first.
+    [problem] = loader.problems(f"{line}\n" * (CONTAINERS_MAX // 4 + 1))
+    assert problem.startswith("dnslb.toml: has more than 200000 tables and lists")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("header", ["", "[guard]", "[lb]", '[lb."a.example"]', "[servers.web]"])
+def test_loading_stops_at_the_limit_of_errors(loader, header):
+    problems = loader.problems("\n".join([header, *(f"k{i} = 1" for i in range(5000))]))
+    assert problems[-1] == "stopped after 1000 errors; fix these to see the rest"
 
 
 @pytest.mark.parametrize(

@@ -443,9 +443,9 @@ def test_unquoted_dotted_name_gets_quoting_advice(
 @pytest.mark.parametrize(
     ("depth", "expected_message"),
     [
-        (250, "unknown load balancer key"),
-        (990, "more than 256 parts"),
-        (3000, "more than 256 parts"),
+        (15, "unknown load balancer key"),
+        (16, "more than 16 parts"),
+        (3000, "more than 16 parts"),
     ],
 )
 def test_deeply_nested_tables_are_reported(
