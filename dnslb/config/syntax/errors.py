@@ -37,7 +37,7 @@ class ConfigProblems(ConfigError):
 
 
 class ProblemCollector:
-    """Collects configuration errors and warnings, and stops the load if there are too many errors."""
+    """Collects configuration errors and warnings, and stops the load after too many errors."""
 
     def __init__(self) -> None:
         self._errors: dict[Problem, None] = {}

@@ -29,6 +29,7 @@ _CHECKS_SHOWN_MAX = 4
 _NO_CHECK_WORDS = ("none", "off", "no", "false", "disabled")
 _PORT_BY_SCHEME = {**HTTP_PORTS, **TCP_PORT_BY_SCHEME, "dns": 53}
 _SCHEMES_WITHOUT_DEFAULT_PORT = ("tcp", "tls")
+NO_MIXED_CNAME_TEXT = "a load balancer publishes either addresses or a CNAME, never both"
 SCHEMES = (*_PORT_BY_SCHEME, *_SCHEMES_WITHOUT_DEFAULT_PORT, "ping")
 
 
@@ -40,6 +41,26 @@ def first_host(*values: object) -> str | None:
             if isinstance(text, str) and (_REFERENCE_RE.fullmatch(text) or is_ip_address(text)):
                 return text
     return None
+
+
+def has_addresses(endpoints: object) -> bool:
+    """Return whether an endpoint publishes an address or a server, which rules out a CNAME."""
+    for entry in _as_list(endpoints):
+        value = entry
+        if isinstance(entry, dict):
+            value = entry.get("target") or entry.get("address") or entry.get("monitor")
+        if isinstance(value, str) and (url := _URL_PARTS_RE.fullmatch(value)):
+            if url["host"].startswith("{") or is_ip_address(url["host"].strip("[]")):
+                return True
+        elif first_host(value):
+            return True
+    return False
+
+
+def usual_scheme(port: str) -> str:
+    """Return the protocol that usually listens on ``port``; "http" if it is not well known."""
+    schemes = (name for name, number in _PORT_BY_SCHEME.items() if str(number) == port)
+    return next(schemes, "https" if port.endswith("443") else "http")
 
 
 def entry_text(entry: object) -> str:
@@ -74,14 +95,25 @@ def reject_url_as_address(entry: Mapping[str, object]) -> None:
     raise InvalidValue(f"a URL belongs in monitor, not in address; {advice}")
 
 
-def reject_bare_host_name(entry: object, path: object, *, is_cname: bool) -> None:
-    """Raise `InvalidValue` with the correction if an endpoint has a host name as its address.
+def reject_misplaced_host_name(
+    entry: object, path: object, *, is_cname: bool, is_mixed: bool
+) -> None:
+    """Raise `InvalidValue` with the correction if an endpoint cannot publish its host name.
 
-    ``path`` is the value of the load balancer's key of that name.
+    ``path`` is the value of the load balancer's key of that name. ``is_mixed`` is whether it also
+    publishes addresses, so that a CNAME must not be suggested.
     """
     table = entry if isinstance(entry, dict) else {"address": entry}
-    if not is_host_name(host := table.get("address")):
+    host_key = "target" if "target" in table and not is_cname else "address"
+    if not is_host_name(host := table.get(host_key)):
         return
+    if is_mixed and "monitor" in table:
+        raise InvalidValue(
+            f"{NO_MIXED_CNAME_TEXT}; to publish the addresses of {host}, remove {host_key}, and "
+            "use that name as the host in monitor"
+        )
+    if host_key == "target" and not is_mixed:
+        return  # `parse_endpoint` reports that the record type is missing.
     if "monitor" in table:
         setting = "" if is_cname else ', and set record = "CNAME" in the load balancer\'s table'
         raise InvalidValue(
@@ -89,10 +121,12 @@ def reject_bare_host_name(entry: object, path: object, *, is_cname: bool) -> Non
             f'target = "{host}" instead{setting}'
         )
     url = f"https://{host}{_matching_text(_PATH_RE, path) or '/'}"
-    other_keys = {key: value for key, value in table.items() if key != "address"}
+    other_keys = {key: value for key, value in table.items() if key != host_key}
     corrected = entry_text({"monitor": url, **other_keys}) if other_keys else f'"{url}"'
     message = f"a host name needs a URL; write {corrected or '{ monitor = URL, ... }'}"
-    if not is_cname:
+    if is_mixed:
+        message += ". dnslb then publishes the host's addresses"
+    elif not is_cname:
         message += (
             ". dnslb then publishes the host's addresses; to publish its name instead, also "
             'set record = "CNAME" in the load balancer\'s table'
@@ -178,8 +212,7 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
         return f'to check that URL, set path = "{check_path}" in the load balancer\'s table'
     scheme = check.lower() if isinstance(check, str) else ""
     if scheme not in SCHEMES:
-        usual_schemes = (name for name, number in _PORT_BY_SCHEME.items() if str(number) == port)
-        scheme = next(usual_schemes, "http")
+        scheme = usual_scheme(port)
     url = f"{scheme}://{_url_host(host or _EXAMPLE_ADDRESS)}"
     if port or scheme in _SCHEMES_WITHOUT_DEFAULT_PORT:
         url += f":{port or 'PORT'}"
@@ -190,6 +223,18 @@ def check_url_advice(host: str | None, check: object, table: Mapping[str, object
     if port in ("", *map(str, HTTP_PORTS.values())):
         return f'{advice} "{url}{path}"'
     return f'{advice} "{url}{path}", and set host-header to the website\'s name'
+
+
+def alias_advice(aliases: object, lb_table: Mapping[str, object]) -> str:
+    """Return how to give another name the endpoints of a load balancer."""
+    name = next(filter(is_host_name, _as_list(aliases)), "NAME")
+    entries = [entry_text(entry) for entry in _as_list(lb_table.get("endpoints"))]
+    is_shown = all(entries) and 0 < len(entries) <= _CHECKS_SHOWN_MAX
+    line = f'"{name}" = [{", ".join(entries) if is_shown else "..."}]'
+    advice = f"each name is a load balancer of its own: below a header [lb], write {line}"
+    if len(lb_table.keys() - {"endpoints"}) > 1:
+        return f'{advice}. If it needs the other keys too, copy this table to [lb."{name}"] instead'
+    return advice
 
 
 def check_command_advice(host: str | None) -> str:

@@ -7,10 +7,13 @@ from functools import cache
 
 from dnslb.config.syntax.key_spelling import key_words
 from dnslb.config.tables.endpoint_advice import (
+    NO_MIXED_CNAME_TEXT,
     SCHEMES,
+    alias_advice,
     check_command_advice,
     check_url_advice,
     first_host,
+    has_addresses,
     record_type_advice,
     standby_advice,
     standby_entry,
@@ -267,6 +270,7 @@ _SERVER_LIST_KEYS = (
     "targets",
     "upstreams",
 )
+_ALIAS_KEYS = ("alias", "aliases", "altnames", "domains", "names", "serveralias", "serveraliases")
 _CHECK_KEYS = ("check", "checktype", "healthcheck", "protocol", "scheme")
 _RECORD_TYPE_KEYS = ("kind", "recordtype", "rrtype", "rtype", "type")
 _PORT_KEYS = ("checkport", "healthcheckport", "port")
@@ -349,12 +353,24 @@ def find_endpoint_settings(lb_table: Mapping[str, object]) -> Iterator[tuple[str
         if key in ("record", "type") and value in ("A", "AAAA", "a", "aaaa"):
             yield key, record_type_advice(_example_host(lb_table), str(value).upper())
         elif _asks_for_cname(key, value):
-            yield key, 'unknown load balancer key; to publish a CNAME, write record = "CNAME"'
+            yield key, f"unknown load balancer key; {_cname_advice(lb_table)}"
+        elif _normalize(key) in _ALIAS_KEYS:
+            yield key, f"unknown load balancer key; {alias_advice(value, lb_table)}"
         elif _normalize(key) in _SERVER_LIST_KEYS:
             yield key, "unknown load balancer key; list the servers as endpoints = [...]"
         elif hint := endpoint_setting_hint(key, lb_table):
             note = f". {METRICS_PORT_NOTE}" if key == "port" else ""
             yield key, f"unknown load balancer key{hint}{note}"
+
+
+def _cname_advice(lb_table: Mapping[str, object]) -> str:
+    advice = 'to publish a CNAME, write record = "CNAME"'
+    if not has_addresses(lb_table.get("endpoints")):
+        return advice
+    return (
+        f"{advice}, and replace each address or server with a URL that has a host name, such as "
+        f'"https://a.cdn.example/"; {NO_MIXED_CNAME_TEXT}'
+    )
 
 
 def _asks_for_cname(key: str, value: object) -> bool:

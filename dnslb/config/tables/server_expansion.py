@@ -17,7 +17,7 @@ from typing import NamedTuple
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.errors import KeyPath, Origin, ProblemCollector
 from dnslb.config.syntax.toml import FromFile, TomlDocument
-from dnslb.config.tables.endpoint_advice import reject_disabled_check, standby_entry
+from dnslb.config.tables.endpoint_advice import reject_disabled_check, standby_entry, usual_scheme
 from dnslb.config.tables.endpoint_entries import (
     URL_LENGTH_MAX,
     EntryAddress,
@@ -39,6 +39,7 @@ from dnslb.config.tables.server_references import (
 )
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
+from dnslb.model.checks.monitor import HTTP_PORTS
 from dnslb.model.grouping import group_pairs
 from dnslb.model.typo_hints import typo_hint
 
@@ -253,8 +254,12 @@ class ServerExpander:
             raise InvalidValue(self._describe_unknown_name(text))
         match = _HOST_WITH_PORT_OR_PATH_RE.fullmatch(text)
         if match and Reference(match[1]).name in self.groups.names:
+            port, has_path, _ = match[2].removeprefix(":").partition("/")
+            scheme = usual_scheme(port)
+            if has_path and scheme not in HTTP_PORTS:
+                scheme = "http"
             raise InvalidValue(
-                f"a port or path needs a URL, such as http://{{{match[1]}}}{match[2]}"
+                f"a port or path needs a URL, such as {scheme}://{{{match[1]}}}{match[2]}"
             )
 
     def _is_known_name(self, value: object) -> bool:

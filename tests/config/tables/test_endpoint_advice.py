@@ -30,6 +30,7 @@ WEB2_AS_STANDBY = '"web1", { address = "web2", priority = 1 }'
         ('{ address = "web2", priority = 1 }, "web"', "", WEB2_AS_STANDBY),
         ('"web"', "port = 3000", '"http://{web}:3000/"'),
         ('"web"', 'port = 3000\npath = "/up"', '"http://{web}:3000/up"'),
+        ('"web"', "port = 8443", '"https://{web}:8443/"'),
         ('"2001:db8::1"', "port = 3306", '"mysql://[2001:db8::1]:3306"'),
         ('"web"', 'check = "smtp"', '"smtp://{web}"'),
         ('"web"', 'protocol = "TCP"\nport = 9000', '"tcp://{web}:9000"'),
@@ -119,3 +120,45 @@ def test_standby_advice_omits_an_example_that_would_change_the_endpoints(loader,
     apps = "".join(f'app{n} = ["198.51.100.{n}"]\n' for n in range(1, 13))
     [problem] = loader.problems(f"{SERVERS}[servers.app]\n{apps}{LB}endpoints = [{endpoints}]")
     assert problem.endswith("list the group's servers one by one instead of the group")
+
+
+@pytest.mark.parametrize(
+    ("entry", "url"),
+    [
+        ("web:8443/up", "https://{web}:8443/up"),
+        ("web:25", "smtp://{web}:25"),
+        ("web:25/up", "http://{web}:25/up"),
+        ("192.0.2.7:443", "https://192.0.2.7:443/"),
+        ("192.0.2.7:5432", "postgres://192.0.2.7:5432"),
+    ],
+)
+def test_advice_for_a_port_has_its_usual_protocol(loader, entry, url):
+    [problem] = loader.problems(f'{SERVERS}{LB}endpoints = ["{entry}"]')
+    assert problem.endswith(url)
+    assert loader.problems(f'{SERVERS}{LB}endpoints = ["{url}"]') == []
+
+
+@pytest.mark.parametrize("key", ['aliases = ["example.org"]', 'ServerAlias = "example.org"'])
+def test_advice_for_an_alias_is_a_line_that_loads(loader, key):
+    table = f'{SERVERS}{LB}endpoints = ["web", {STANDBY}]'
+    [problem] = loader.problems(f"{table}\n{key}")
+    line = problem.partition("below a header [lb], write ")[2]
+    assert line == f'"example.org" = ["web", {STANDBY}]'
+    assert loader.problems(f"{table}\n[lb]\n{line}") == []
+
+
+@pytest.mark.parametrize("first", ['"192.0.2.7"', '"web"', '"tcp://[2001:db8::7]:80"'])
+@pytest.mark.parametrize(
+    "host_entry",
+    [
+        '"b.cdn.example"',
+        '{ address = "b.cdn.example", priority = 1 }',
+        '{ monitor = "https://b.cdn.example/", address = "b.cdn.example" }',
+        '{ monitor = "https://b.cdn.example/", target = "b.cdn.example" }',
+    ],
+)
+def test_host_name_beside_an_address_gets_no_advice_to_use_a_cname(loader, first, host_entry):
+    [problem] = loader.problems(f"{SERVERS}{LB}endpoints = [{first}, {host_entry}]")
+    assert 'record = "CNAME"' not in problem
+    assert "addresses" in problem
+    assert loader.problems(f'{SERVERS}{LB}endpoints = [{first}, "https://b.cdn.example/"]') == []

@@ -443,7 +443,7 @@ def test_unquoted_dotted_name_gets_quoting_advice(
 @pytest.mark.parametrize(
     ("depth", "expected_message"),
     [
-        (15, "unknown load balancer key"),
+        (15, "must be quoted"),
         (16, "more than 16 parts"),
         (3000, "more than 16 parts"),
     ],
