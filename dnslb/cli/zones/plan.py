@@ -444,23 +444,36 @@ def _awaits_website_checks(status: Status) -> bool:
     return any(lb.awaits_page_checks or lb.lacks_website_results for lb in views)
 
 
+def _awaits_detection(status: Status) -> bool:
+    """Return whether a name has results from which auto-detection has yet to conclude anything."""
+    alerts = (*status.attention, *status.unlisted_alerts)
+    undetectable_names = {alert.subject for alert in alerts if alert.kind == Kind.VISITORS}
+    return any(
+        lb.config.auto_checks.is_detecting
+        and lb.name not in undetectable_names
+        and not any(e.is_inconclusive for e in lb.endpoints)
+        for lb in status.loadbalancers.values()
+    )
+
+
 def is_settled(status: Status) -> bool:
     """Return whether the status is final enough to show as a plan.
 
     Every endpoint that passes its check must already count as healthy, unless it has an override.
     The controller must also have stopped waiting for health reports, which it does at startup and
     again after a stall of the event loop. That wait does not cover endpoints that are discovered
-    later, or HTTP checks that auto-detection adds, so each of them needs its first check result.
+    later, failures that `fall` has yet to confirm, or auto-detection. So every endpoint needs a
+    result, even an inconclusive one, and detection must have chosen a check or reported why not.
     A new name with a healthy standby must have finished waiting for its primary.
     """
-    if _awaits_website_checks(status):
+    if _awaits_website_checks(status) or _awaits_detection(status):
         return False
     if any(lb.healthy_count and lb.rule == "unknown" for lb in status.loadbalancers.values()):
         return False
     degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
     return status.gate is None and not any(
         (e.verdict.state == "up" and not e.counts_as_healthy and e.override is None)
-        or (lb.sources and not (e.verdict.ups or e.verdict.downs))
+        or not (e.verdict.ups or e.verdict.downs or e.is_inconclusive)
         for lb in degraded_lbs
         for e in lb.endpoints
     )

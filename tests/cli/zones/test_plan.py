@@ -52,6 +52,14 @@ def test_loopback_address_is_warned_about_once(
     assert "".join(capsys.readouterr()).count("which clients cannot reach") == 1
 
 
+@pytest.mark.parametrize("is_inconclusive", [True, False])
+def test_plan_waits_for_a_missing_result_but_not_for_an_inconclusive_check(
+    is_inconclusive: bool,
+) -> None:
+    endpoint = ep("tcp://192.0.2.1:80", "unknown", is_inconclusive=is_inconclusive)
+    assert is_settled(make_status(make_lb_view("www.example.org", endpoint))) is is_inconclusive
+
+
 def test_plan_does_not_wait_for_a_down_endpoint() -> None:
     assert is_settled(
         make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80", "down")))

@@ -20,7 +20,9 @@ OTHER_LB = '[lb]\n"a.example.org" = ["web"]\n'
     ],
 )
 def test_both_errors_are_reported(loader, entry, more_entries, keys, other_error):
-    problems = loader.problems(f"{SERVERS}{OTHER_LB}{LB}endpoints = [{entry}{more_entries}]\n{keys}")
+    problems = loader.problems(
+        f"{SERVERS}{OTHER_LB}{LB}endpoints = [{entry}{more_entries}]\n{keys}"
+    )
     assert len(problems) == 2, problems
     assert sum("endpoints[0]: " in problem for problem in problems) == 1
     assert sum(other_error in problem for problem in problems) == 1

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dnslb.cli.zones.plan import is_settled
@@ -104,3 +106,15 @@ def test_plan_waits_for_the_http_result():
     assert not is_settled(sim.status)
     report_without_https(sim, 1, DOWN, Reason("status", status=502))
     assert is_settled(sim.status)
+
+
+def test_plan_waits_until_the_detected_check_is_stored():
+    sim = first_start()
+    report_without_https(sim, 1)
+    before_detection = sim.status.loadbalancers[WWW].config
+    for _ in range(5):
+        report_responses(sim, dict.fromkeys((A, B), (REFUSED_MESSAGE, "200")))
+        sim.wait(1, keep_fresh=False)
+    assert is_settled(sim.status)
+    view = replace(sim.status.loadbalancers[WWW], config=before_detection)
+    assert not is_settled(replace(sim.status, loadbalancers={WWW: view}))
