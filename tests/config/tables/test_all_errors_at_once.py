@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.config.tables.test_endpoint_advice import LB, SERVERS
-
+SERVERS = '[servers.web]\nweb1 = ["192.0.2.1"]\n'
+LB = '[lb."www.example.org"]\n'
 OTHER_LB = '[lb]\n"a.example.org" = ["web"]\n'
 
 
