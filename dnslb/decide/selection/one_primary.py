@@ -3,24 +3,30 @@
 Until Sentinel demotes it, a former primary acknowledges writes that will be lost. It does so after
 a restart, and during a planned switchover. The servers themselves report when they were promoted,
 so every member, and a new process, arrives at the same choice.
+
+A primary that has lost is *superseded*: it lacks its successor's writes, so it stays out of DNS
+even if that one fails. This ends when it is seen as a replica, reports a new promotion, or is
+forced up. The leader stores the superseded addresses, and each evaluation starts from those.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.candidates import AddressStates
 from dnslb.decide.selection.context import EvaluationContext
+from dnslb.decide.selection.history import missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate
-from dnslb.model.checks.primary_claim import PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
 from dnslb.model.votes.health import DOWN
 
 CONFLICT_ALERT_S = 60.0
 """How long a name may have several primaries. Sentinel demotes one well within this time."""
+_NO_CLAIM = PrimaryClaim("")
 
 
 class PrimaryChooser:
@@ -32,8 +38,14 @@ class PrimaryChooser:
     def __init__(self) -> None:
         self.lasting_conflict: tuple[str, ...] = ()
         """The addresses of all possible primaries, once there have been several for too long."""
-        # The last claim of each address. It outlasts unknown health, but not a failure.
+        self.superseded: dict[str, PrimaryClaim] = {}
+        """The addresses that have lost to another primary, each with its claim at that time."""
+        self.stale_primaries: tuple[str, ...] = ()
+        """The addresses that would be healthy if they were not superseded."""
+        # The last claim of each address, until it is seen as a replica.
         self._claims: dict[str, PrimaryClaim] = {}
+        # The addresses whose check fails for another reason than their role.
+        self._failed: set[str] = set()
         self._alert_mono = math.inf
 
     def apply(
@@ -43,39 +55,105 @@ class PrimaryChooser:
         context: EvaluationContext,
     ) -> list[AddressCandidate]:
         """Return the candidates, with the primaries that must not be published as unhealthy."""
-        self._update_claims(health, context.votes)
+        overrides = zip(health.lb.endpoints, states.overrides, strict=False)
+        forced = {e.address for e, entry in overrides if entry and entry.kind == "force-up"}
+        replicas = self._update_claims(health, context.votes)
         candidates = states.candidates
         checked = {endpoint.address for endpoint in health.lb.endpoints if endpoint.monitor.role}
         checked.difference_update(states.followers)
+        self._load_superseded(context, released=replicas | forced)
+        if not missing_sources(health.lb):
+            self.superseded = {a: claim for a, claim in self.superseded.items() if a in checked}
+
         serving = [c for c in candidates if c.is_serving and c.address in checked]
-        claimants = [c for c in serving if c.address in self._claims]
+        claimants = [c for c in serving if self._run_id(c.address)]
         # As after a restart, a published server that has no result yet may be the real primary.
-        unchecked = [c for c in serving if c.state == "unknown" and c.address not in self._claims]
-        run_ids = {self._claims[c.address].run_id for c in claimants}
-        winners = self._choose(claimants, may_add=not unchecked)
-        losers = {c.address for c in claimants if self._claims[c.address].run_id not in winners}
-        has_conflict = bool(losers) or len(run_ids) > 1
+        unchecked = [c for c in serving if c.state == "unknown" and not self._run_id(c.address)]
+        eligible = [c for c in claimants if c.address not in self.superseded]
+        winners = self._choose(eligible, may_add=not unchecked)
+        losers = {c.address for c in claimants if self._run_id(c.address) not in winners} - forced
+        # A tie is decided by what is in DNS, so it is not final until that is known.
+        if winners and context.dns_addrs is not None:
+            self._supersede(winners, losers, (self._failed & checked) - forced, context.dns_addrs)
+        self.stale_primaries = tuple(sorted(losers.intersection(self.superseded)))
+
+        run_ids = {self._run_id(c.address) for c in claimants}
+        has_conflict = len(run_ids) > 1 or bool(losers and unchecked)
         self._time_conflict([*claimants, *unchecked] if has_conflict else (), context)
-        overrides = zip(health.lb.endpoints, states.overrides, strict=False)
-        losers -= {
-            e.address for e, override in overrides if override and override.kind == "force-up"
-        }
         losers |= {a for a, peers in states.followers.items() if losers.issuperset(peers)}
         return [
-            _superseded(c) if c.address in losers and not c.is_excluded else c for c in candidates
+            _as_unhealthy(c) if c.address in losers and not c.is_excluded else c for c in candidates
         ]
 
-    def _update_claims(self, health: BalancerHealth, votes: VoteTally) -> None:
-        claims = {}
+    def rivals_among(self, addresses: Sequence[str]) -> tuple[str, ...]:
+        """Return the primaries among ``addresses``, unless they are all the same server."""
+        primaries = tuple(address for address in addresses if self._run_id(address))
+        return primaries if len(set(map(self._run_id, primaries))) > 1 else ()
+
+    def _run_id(self, address: str) -> str:
+        """Return the run ID of a primary, also if its health has become unknown; otherwise ""."""
+        return "" if address in self._failed else self._claims.get(address, _NO_CLAIM).run_id
+
+    def _update_claims(self, health: BalancerHealth, votes: VoteTally) -> set[str]:
+        """Read the claims and failures from the votes, and return the addresses of the replicas."""
+        claims: dict[str, PrimaryClaim] = {}
+        replicas, failed, reporting = set(), set(), set()
         for endpoint, index in zip(health.lb.endpoints, health.indexes, strict=True):
-            if not endpoint.monitor.role or votes.states[index] == DOWN:
+            address = endpoint.address
+            if not endpoint.monitor.role:
                 continue
+            if address in self._claims:
+                claims.setdefault(address, self._claims[address])
             parsed = map(PrimaryClaim.from_reason, votes.details.notices(index))
-            if reported := Counter(claim for claim in parsed if claim is not None):
-                claims[endpoint.address] = max(reported, key=reported.__getitem__)
-            elif endpoint.address in self._claims:
-                claims.setdefault(endpoint.address, self._claims[endpoint.address])
-        self._claims = claims
+            if votes.states[index] == DOWN:
+                reason = votes.details.down_reason(index)
+                if reason is not None and reason.kind == "wrong-role":
+                    replicas.add(address)
+                else:
+                    failed.add(address)
+            elif reported := Counter(claim for claim in parsed if claim is not None):
+                claims[address] = max(reported, key=reported.__getitem__)
+                reporting.add(address)
+            elif address in self._failed:
+                claims.pop(address, None)  # It may have restarted since that claim.
+        replicas -= reporting
+        self._claims = {a: claim for a, claim in claims.items() if a not in replicas}
+        self._failed = failed - reporting
+        return replicas
+
+    def _load_superseded(self, context: EvaluationContext, released: Collection[str]) -> None:
+        """Read the stored superseded primaries, without those that have been promoted since."""
+        self.superseded = {}
+        for address, run_id, offset in context.superseded_primaries:
+            old_claim = PrimaryClaim(run_id, offset)
+            claim = self._claims.get(address, old_claim) if self._run_id(address) else old_claim
+            is_promoted = claim != old_claim and claim.promotion_offset != NOT_PROMOTED
+            if not is_promoted and address not in released:
+                self.superseded[address] = old_claim
+
+    def _supersede(
+        self,
+        winners: Collection[str],
+        losers: Collection[str],
+        failed: Collection[str],
+        published: Collection[str],
+    ) -> None:
+        """Record the primaries that the run IDs in ``winners`` have replaced.
+
+        Only a later promotion replaces one that has ``failed``, because it may merely be stalled.
+        """
+        winning = {a: claim for a, claim in self._claims.items() if self._run_id(a) in winners}
+        offset = max(claim.promotion_offset for claim in winning.values())
+        for address in winning:
+            self.superseded.pop(address, None)
+        for address in losers:
+            if self._claims[address].promotion_offset <= offset:
+                self.superseded[address] = self._claims[address]
+        for address in failed:
+            claim = self._claims.get(address, _NO_CLAIM)
+            was_primary = address in self._claims or address in published
+            if was_primary and claim.promotion_offset < offset:
+                self.superseded.setdefault(address, claim)
 
     def _choose(self, claimants: Sequence[AddressCandidate], *, may_add: bool) -> set[str]:
         """Return the run IDs to publish: the last promoted, or else those that are in DNS.
@@ -103,7 +181,7 @@ class PrimaryChooser:
         self.lasting_conflict = tuple(c.address for c in primaries) if is_overdue else ()
 
 
-def _superseded(candidate: AddressCandidate) -> AddressCandidate:
+def _as_unhealthy(candidate: AddressCandidate) -> AddressCandidate:
     return candidate._replace(
         state="unhealthy", inferred_failure="second-primary", last_healthy_mono=-math.inf
     )

@@ -30,10 +30,16 @@ class CastHealth:
     """The number of addresses that are neither in ``unknown_ips`` nor taken out by an operator."""
 
 
-def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> CastHealth:
+def classify_addresses(
+    lb: LoadBalancer,
+    votes: list[int],
+    operator: OperatorState,
+    stale_primaries: Collection[str] = (),
+) -> CastHealth:
     """Classify each address by the worst vote of its checks, at its best priority that is up.
 
     ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
+    ``stale_primaries`` pass their checks, but are no alternative (`votes.md` 4.17).
     """
     tiers: dict[str, dict[int, set[int]]] = {}
     overrides_by_address: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
@@ -61,7 +67,7 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
             health.unknown_ips.append(address)
             continue
         health.known += 1
-        if priority is not None:
+        if priority is not None and address not in stale_primaries:
             health.up_ips[address] = priority
     return health
 

@@ -20,6 +20,8 @@ LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
 PROPAGATION_S_MAX = 600.0
 """How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
+SupersededPrimary = tuple[str, str, int]
+"""An address, and the run ID and promotion offset with which it lost to another Redis primary."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,8 @@ class OwnedRRset:
 
     They return with their servers. Omitted if there are none.
     """
+    superseded_primaries: tuple[SupersededPrimary, ...] | UnsetType = UNSET
+    """The name's Redis primaries that have lost to another (`votes.md` 4.17); omitted if none."""
 
     @property
     def newest(self) -> tuple[str, ...]:

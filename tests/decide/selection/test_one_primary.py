@@ -10,22 +10,23 @@ import pytest
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.primary_claim import PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, published
 
 A, B, B6 = "192.0.2.1", "192.0.2.2", "2001:db8::2"
 REPLICA = Reason("wrong-role", "replica, not a primary")
+STALLED = Reason("timeout")
 Role = PrimaryClaim | Reason | str
 """A primary's claim, the reason of a failure, or a vote without any reason."""
 
 
-def new_sim(priorities: Mapping[str, int] = {A: 0, B: 0}) -> ControllerSim:
+def new_sim(priorities: Mapping[str, int] = {A: 0, B: 0}, **policy) -> ControllerSim:
     endpoints = (
         Endpoint(Monitor("tcp", address, 6379, service="redis", role="primary"), address, priority)
         for address, priority in priorities.items()
     )
-    lb = replace(make_balancer(NAME, *endpoints, enough=1), role="primary")
+    lb = replace(make_balancer(NAME, *endpoints, enough=1, **policy), role="primary")
     return ControllerSim(settings(lb)).start()
 
 
@@ -122,12 +123,17 @@ def test_later_promotion_replaces_a_primary_whose_health_has_become_unknown() ->
     assert published(sim) == (B,)
 
 
-def test_two_published_primaries_without_a_promotion_both_stay() -> None:
+def test_two_published_primaries_without_a_promotion_both_stay_and_alert_at_once() -> None:
     sim = new_sim()
     sim.publish(NAME, A, B)
     sim.command("sync")
-    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b")}, 70)
+    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b")}, 10)
+    (alert,) = sim.status.attention
     assert (published(sim), critical_kinds(sim)) == ((A, B), {"several-primaries"})
+    assert alert.sentence == (
+        f"{NAME} has several Redis primaries, and dnslb has selected more than one ({A}, {B}), so "
+        "writes may be lost"
+    )
 
 
 @pytest.mark.parametrize(
@@ -141,13 +147,101 @@ def test_these_are_no_conflict(roles: Mapping[str, Role]) -> None:
     assert (published(sim), sim.alert_kinds()) == (tuple(roles), [])
 
 
-@pytest.mark.parametrize(
-    ("command", "target", "expected"), [("force-down", A, (B,)), ("force-up", B, (A, B))]
-)
-def test_operator_overrules_the_choice(command, target, expected) -> None:
+def test_force_up_of_a_second_primary_publishes_both_and_alerts_at_once() -> None:
     sim = new_sim()
     roles = {A: PrimaryClaim("a", 900), B: PrimaryClaim("b")}
     report(sim, roles, 10)
-    assert sim.command(command, target).ok
+    assert sim.command("force-up", B).ok
     report(sim, roles)
-    assert published(sim) == expected
+    assert (published(sim), critical_kinds(sim)) == ((A, B), {"several-primaries"})
+    assert sim.command("force-down", A).ok
+    report(sim, roles)
+    assert (published(sim), critical_kinds(sim)) == ((B,), set())
+
+
+def sim_after_failover(old_offset: int = NOT_PROMOTED, **policy) -> ControllerSim:
+    """Return a simulator in which A was the primary and has failed, and B was promoted."""
+    sim = new_sim(**policy)
+    report(sim, {A: PrimaryClaim("a", old_offset), B: REPLICA}, 10)
+    report(sim, {A: STALLED, B: PrimaryClaim("b", 900)}, 10)
+    assert published(sim) == (B,)
+    return sim
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+@pytest.mark.parametrize("has_returned_earlier", [False, True])
+@pytest.mark.parametrize("old_claim", [PrimaryClaim("restarted"), PrimaryClaim("a", 500)])
+def test_superseded_primary_stays_out_when_its_successor_fails(
+    old_claim: PrimaryClaim, has_returned_earlier: bool, should_restart: bool
+) -> None:
+    sim = sim_after_failover(500)
+    if has_returned_earlier:
+        report(sim, {A: old_claim, B: PrimaryClaim("b", 900)}, 10)
+    if should_restart:
+        sim = restart(sim)
+    report(sim, {A: old_claim, B: STALLED}, 70)
+    assert published(sim) == (B,)
+    pages = [alert for alert in sim.status.attention if alert.severity == "critical"]
+    assert {alert.kind for alert in pages} - {"outage"} == {"all-down"}
+    for alert in pages:
+        assert f"{A} is a Redis primary, but counts as down" in alert.sentence
+        assert f"dnslbctl force-up {A} --lb {NAME} --reason" in alert.next
+    report(sim, {A: old_claim, B: PrimaryClaim("b restarted")}, 30)
+    assert (published(sim), critical_kinds(sim)) == ((B,), set())
+
+
+def test_superseded_primary_stays_out_of_a_deleted_record() -> None:
+    sim = sim_after_failover(when_all_down="none")
+    roles = {A: PrimaryClaim("a"), B: STALLED}
+    report(sim, roles, 70)
+    assert not published(sim)
+
+
+def test_force_down_of_the_successor_does_not_publish_a_superseded_primary() -> None:
+    sim = sim_after_failover()
+    assert sim.command("force-down", B).ok
+    report(sim, {A: PrimaryClaim("a"), B: STALLED}, 30)
+    assert published(sim) == (B,)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [[PrimaryClaim("a", 950)], [PrimaryClaim("a", 15)], [REPLICA, PrimaryClaim("a")]],
+    ids=["promoted", "promoted after the offsets were reset", "a replica in between"],
+)
+def test_superseded_primary_returns_after_its_own_promotion(steps: list[Role]) -> None:
+    sim = sim_after_failover()
+    for role in (PrimaryClaim("a"), *steps):
+        report(sim, {A: role, B: STALLED}, 30)
+    assert (published(sim), critical_kinds(sim)) == ((A,), set())
+
+
+def test_forced_up_primary_stays_after_the_override_is_cleared() -> None:
+    sim = sim_after_failover()
+    roles = {A: PrimaryClaim("a"), B: STALLED}
+    report(sim, roles, 10)
+    for command in ("force-up", "clear"):
+        assert sim.command(command, A).ok
+        report(sim, roles, 10)
+        assert (published(sim), critical_kinds(sim)) == ((A,), set())
+
+
+def test_only_primary_is_healthy_again_after_its_restart() -> None:
+    sim = new_sim()
+    for role in (PrimaryClaim("a", 500), STALLED, PrimaryClaim("restarted")):
+        report(sim, {A: role, B: REPLICA}, 30)
+    assert (published(sim), sim.alert_kinds()) == ((A,), [])
+
+
+def test_stalled_primary_is_not_superseded_by_one_that_was_never_promoted() -> None:
+    sim = sim_after_failover()
+    report(sim, {A: REPLICA, B: PrimaryClaim("b", 900)})
+    for role in (STALLED, PrimaryClaim("b", 900)):
+        report(sim, {A: PrimaryClaim("restarted"), B: role}, 30)
+    assert published(sim) == (B,)
+
+
+def test_superseded_primary_is_no_alternative_for_a_drain() -> None:
+    sim = sim_after_failover()
+    report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b", 900)}, 10)
+    assert not sim.command("drain", B).ok
