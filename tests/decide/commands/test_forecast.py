@@ -96,7 +96,7 @@ class RandomRun:
         if kind in ("approve", "drop"):
             return [Command(kind, (rng.choice(self.sims[0].held_ids() or ["0000000a"]),), "kim")]
         subjects = rng.sample([*ADDRESSES, "site:ams", "site:fra"], rng.choice([1, 1, 1, 3]))
-        return [Command(kind, (s,), "kim", lb=rng.choice([None, *NAMES])) for s in subjects]
+        return [Command(kind, (s,), "kim", "test", lb=rng.choice([None, *NAMES])) for s in subjects]
 
 
 def run(sim: ControllerSim, command: Command, *, insist: bool) -> tuple[bool, str]:
