@@ -66,3 +66,17 @@ async def test_drain_that_selects_only_such_names_is_still_refused(
     async with leader(WWW, SOLO) as rig:
         with pytest.raises(CommandRefused, match="--yes cannot override this"):
             await rig.run("drain", "web1", insist=True, lb=SOLO.name)
+
+
+async def test_name_that_gets_a_second_server_keeps_the_first_until_the_drain_is_repeated(
+    autojump_clock: MockClock,
+) -> None:
+    async with leader(WWW, SOLO) as rig:
+        assert (await rig.run("drain", "web1", insist=True, keep_others=True)).ok
+        rig.load(WWW, site("solo"))
+        rig.sim.wait(5)
+        rig.report()
+        rig.sim.wait(5)
+        assert rig.sim.dns(SOLO.name) == (WEB1, WEB2)
+        assert (await rig.run("drain", "web1", keep_others=True)).ok
+        assert rig.sim.dns(SOLO.name) == (WEB2,)

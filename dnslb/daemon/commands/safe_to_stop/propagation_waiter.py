@@ -337,8 +337,10 @@ class PropagationWaiter:
             self._status_done_boot = done_boot
         else:
             self._status_done_boot = math.inf
-        margin_s = waiting.CACHE_MARGIN_S if self._command.kind == "drain" else 0.0
-        return max([done_boot, *self._returned_until_boot(status, records)]) + margin_s
+        if self._command.kind != "drain":
+            return done_boot
+        done_boot = max([done_boot, *self._returned_until_boot(status, records)])
+        return done_boot + waiting.CACHE_MARGIN_S
 
     def _evidence(self, now: Now) -> waiting.CacheEvidence:
         absent_since_wall = {
@@ -406,9 +408,8 @@ class PropagationWaiter:
 
     def _find_blocker(self, status: Status, done_boot: float, deadline_mono: float) -> str | None:
         command = self._command
-        if (
-            reason := waiting.blocking_reason(status, command, self.reply)
-        ) or done_boot == math.inf:
+        reason = waiting.blocking_reason(status, command, self.reply)
+        if reason or done_boot == math.inf or command.kind != "drain":
             return reason
         now = self._sources.clock.now()
         wait_s = max(done_boot - now.boot, 0.0)

@@ -644,3 +644,20 @@ async def test_short_drain_explains_why_a_longer_one_does_not_count(
     reply = await rig.run_job("drain", "short")
     assert not reply.ok
     assert "a longer --for. Other jobs' drains do not count" in reply.sentences[-1]
+
+
+@pytest.mark.parametrize("is_proxied", [False, True])
+async def test_clear_of_a_standby_does_not_wait_for_caches(
+    autojump_clock: MockClock, is_proxied: bool
+) -> None:
+    rig = WaitRig()
+    await rig.serve_once(300)
+    standby = ep(DRAIN.endpoint, published=False)
+    rig.update_status(
+        loadbalancers={WWW: make_lb_view(WWW, standby, ep(f"tcp://{OTHER_IP}:80"))},
+        operator=OperatorState(),
+        old_ttls={key(): OldTtl(0, rig.clock.now().wall + 500)},
+        zones={ZONE: replace(VERIFIED_ZONE, proxied_lbs=frozenset([WWW] if is_proxied else []))},
+    )
+    assert (await rig.run_job("clear", "deployment")).ok
+    assert trio.current_time() < 1
