@@ -73,6 +73,17 @@ def test_hung_application_leaves_all_names_within_22_seconds(moment, name_count)
     assert names_in_dns(sim.run(22)) == 0
 
 
+def test_failures_that_another_agent_reports_do_not_starve_the_sample():
+    sim = settled(200)
+    sim.fail(sim.pages)
+    first_page, *pages = sim.pages_by_due_time()[-10:]
+    sim.schedule.rechecks.recheck_if_up(first_page, sim.now)
+    for page in pages:  # That agent stays one website ahead.
+        sim.schedule.rechecks.recheck_if_up(page, sim.now)
+        sim.run(1.2)
+    assert names_in_dns(sim) == 0
+
+
 def test_unchecked_website_is_presumed_down_without_a_vote():
     sim = restarted(200)
     sim.fail(sim.pages)

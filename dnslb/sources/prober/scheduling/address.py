@@ -166,7 +166,8 @@ class Address:
         self._was_last_routine = probe is None
         probe = probe or self._next_regular_check(now, stalled_s)
         probe = probe or self._next_routine_check(now, stalled_s)
-        self._was_last_prompted = probe in self._prompted
+        if probe not in self._decisive:  # A confirmation belongs to the check before it.
+            self._was_last_prompted = probe in self._prompted
         self.released = probe
         if probe is None or not (self.samples or sum(map(len, self._lanes)) > 1):
             self._wake_at = self._next_wake_at(now)
