@@ -1,8 +1,8 @@
 """Lengthens the default interval of HTTP checks that are written as a URL, if a port has many.
 
-Together, they then send about one request per second. Up to `FULL_RATE_NAMES_MAX` of them are
-otherwise like any URL check. More have the intervals, the request budget and the sample of
-auto-detected website checks.
+Together with the port's auto-detected website checks, they then send about one request per second.
+If those are at most `FULL_RATE_NAMES_MAX` in all, they are otherwise like any URL check. More have
+the intervals, the request budget and the sample of website checks.
 
 A check keeps its interval if the operator has set it, or if most names on its port share it, as
 they do a check in ``[servers]``.
@@ -18,6 +18,7 @@ from typing import NamedTuple
 from dnslb.model.balancers.auto_checks import (
     FULL_RATE_NAMES_MAX,
     PAGE_INTERVALS_S,
+    is_website_check,
     page_interval_s,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
@@ -82,12 +83,17 @@ def _paced_intervals_s(lbs: tuple[LoadBalancer, ...]) -> dict[Monitor, float]:
         if _may_be_paced(endpoint.monitor)
     )
     interval_by_monitor: dict[Monitor, float] = {}
-    for uses in uses_by_port.values():
+    if not uses_by_port:
+        return interval_by_monitor
+    checks = (endpoint.monitor for lb in lbs for endpoint in lb.auto_checks.checks)
+    website_counts = Counter((m.host, m.port) for m in checks if is_website_check(m))
+    for port, uses in uses_by_port.items():
         name_count = len({name for _, name in uses})
         name_counts = Counter(monitor for monitor, _ in dict.fromkeys(uses))
         monitors = [monitor for monitor, count in name_counts.items() if 2 * count <= name_count]
         if len(monitors) > 1:
-            interval_by_monitor |= dict.fromkeys(monitors, _interval_s(len(monitors)))
+            interval_s = _interval_s(len(monitors) + website_counts[port])
+            interval_by_monitor |= dict.fromkeys(monitors, interval_s)
     return interval_by_monitor
 
 

@@ -50,6 +50,13 @@ def test_configured_interval_is_kept_even_if_it_equals_the_default(loader, endpo
     assert intervals_s(settings) == {interval_s}
 
 
+@pytest.mark.parametrize(("url_count", "interval_s"), [(1, 1), (2, 40), (10, 40)])
+def test_websites_on_the_same_port_count_too(loader, url_count, interval_s):
+    websites = "".join(f'[lb."w{n}.example.org"]\nendpoints = ["192.0.2.1"]\n' for n in range(30))
+    settings = load(loader, names(url_count, '"https://192.0.2.1/health"') + websites)
+    assert settings.loadbalancers[0].endpoints[0].monitor.interval_s == interval_s
+
+
 def test_other_ports_and_protocols_do_not_count(loader):
     settings = load(loader, names(9, '"http://192.0.2.1:800N/", "tls://192.0.2.1:8443"'))
     assert intervals_s(settings) == {1}
