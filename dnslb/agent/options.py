@@ -117,7 +117,7 @@ class Options:
         "state-dir",
         PATH,
         None,
-        "directory in which to remember which servers have responded to service checks (default: "
+        "directory in which to remember which websites and services have worked (default: "
         "$STATE_DIRECTORY, or none)",
     )
     interval_s: Flag[float] = Flag(

@@ -54,7 +54,9 @@ server {{
     proxy_pass http://127.0.0.1:{app}; proxy_cache pages; proxy_cache_valid 200 1s;
     proxy_cache_use_stale http_503; add_header X-Cached $upstream_cache_status;
   }}
-  location = / {{
+  location = / {{ try_files /placeholder.html @moved; }}
+  location @moved {{ return 301 /front; }}
+  location = /front {{
     proxy_pass http://127.0.0.1:{app}/front; proxy_cache pages; proxy_cache_valid 200 1h;
     add_header X-Cached $upstream_cache_status;
   }}
@@ -171,13 +173,21 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(
     assert "is a stale copy from a cache" in message
 
 
-async def test_options_gets_past_the_cache_of_a_front_page(nginx_site):
+async def test_options_gets_past_a_redirect_and_a_cache_that_replace_a_placeholder(nginx_site):
     monitor = replace(nginx_site.monitor("web", "/"), expect=OK_RANGES, kind="website")
+    placeholder = nginx_site.directory / "placeholder.html"
+    placeholder.write_text("coming soon")
     async with running_prober(monitor) as (prober, reports):
-        assert not (await reports.wait_for(lambda _: prober.counts.passed_count >= 6)).origins
+        await reports.wait_for(lambda _: prober.counts.passed_count >= 4)
+        placeholder.unlink()
+        await reports.wait_for(lambda report: not report.origins)
+        passed_count = prober.counts.passed_count
+        assert not (
+            await reports.wait_for(lambda _: prober.counts.passed_count > passed_count + 4)
+        ).origins
         (nginx_site.directory / "down/front").touch()
         report = await reports.wait_for(lambda report: report.votes[0] == DOWN)
-        assert str(report.reasons[0]) == "HTTP 503 for OPTIONS /"
+        assert str(report.reasons[0]).endswith("/front: HTTP 503 for OPTIONS /")
         assert (await http.check(monitor)).origin_sign == "cache"
         (nginx_site.directory / "down/front").unlink()
         await reports.wait_for(lambda report: report.votes[0] == UP)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
@@ -175,6 +176,13 @@ def test_failure_that_another_agent_reports_is_checked_with_both_methods():
     sim.statuses["OPTIONS"] = 502
     sim.schedule.rechecks.recheck_if_up(page, sim.now)
     assert sim.run(6).schedule.probes[page].vote.value == DOWN
+
+
+def test_learn_ends_a_refusal():
+    sim = CacheSim(OPTIONS=405).run(60)
+    monitors = [replace(m, generation=1) if m.path else m for m in sim.schedule.probes]
+    sim.schedule.set_monitors(monitor_list(*monitors), sim.now)
+    assert sim.run(100, OPTIONS=200).methods.count("OPTIONS") >= 2
 
 
 def test_options_path_makes_it_needless():

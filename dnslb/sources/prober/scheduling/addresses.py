@@ -114,7 +114,9 @@ class Addresses:
             if is_covered or probe.is_http_candidate or not may_use_options(monitor):
                 probe.options = None
             elif probe.options is None:
-                probe.options = WebsiteOptions(self._memory.working, website_key(monitor))
+                probe.options = WebsiteOptions(
+                    self._memory.working, website_key(monitor), monitor.generation
+                )
 
     def _assign_samples(
         self,

@@ -65,7 +65,7 @@ class MethodChoice:
         if (options := probe.options) is None or result.healthy is None:
             return result
         if not probe.sends_options:
-            options.record_get(result, was_redirected=probe.request_count > 1)
+            options.record_get(result)
             if result.healthy and probe.peer_saw_failure and options.has_passed:
                 _follow_up(probe, options, "OPTIONS", now)  # Agents do not report the method.
             return result

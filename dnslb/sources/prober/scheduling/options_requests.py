@@ -8,7 +8,7 @@ because many websites refuse the method. Until then it is a *trial*.
 |---------------------|---------------------------|----------------------------------------------|
 | 2xx                 | a pass                    | a pass                                       |
 | 5xx, or a timeout   | a new trial an hour later | a failure, until OPTIONS gets another answer |
-| 3xx, 4xx or 501     | no OPTIONS again          | a new trial                                  |
+| 3xx, 4xx or 501     | no OPTIONS until `learn`  | a new trial                                  |
 | 429, or no HTTP     | a new trial an hour later | a new trial                                  |
 
 A GET follows every response that does not count. Refusals can earn a ban, so an address gets no
@@ -22,9 +22,9 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Literal
 
-from dnslb.model.balancers.auto_checks import ANY_STATUS
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.websites import WebsiteValues
 
@@ -43,9 +43,9 @@ def may_use_options(monitor: Monitor) -> bool:
 
 
 def as_options_request(monitor: Monitor) -> Monitor:
-    """Return the check to run in place of ``monitor``. It follows no redirect."""
+    """Return the check to run in place of ``monitor``. It follows the same redirects."""
     http = replace(monitor.http or HttpOptions(), method="OPTIONS", body="")
-    return monitor.replace_unchecked(http=http, expect=ANY_STATUS)
+    return monitor.replace_unchecked(http=http, expect=Monitor.expect)
 
 
 def classify(result: CheckResult) -> Answer:
@@ -62,13 +62,17 @@ def classify(result: CheckResult) -> Answer:
 class WebsiteOptions:
     """What OPTIONS requests have shown about one website on one server.
 
-    ``_stored`` keeps that across restarts, under keys that begin with ``_key``.
+    ``_stored`` keeps that across restarts, under keys that begin with ``_key``. A refusal holds
+    only for one `Monitor.generation`, so that ``dnslbctl learn`` ends it.
     """
 
     _stored: WebsiteValues[bool] = field(repr=False)
     _key: str
+    _generation: int
     front_page: CheckResult | None = None
-    """The result of the latest GET, if that was a 2xx without a redirect."""
+    """The result of the latest GET, if that was a 2xx."""
+    is_static: bool = False
+    """Whether the web server itself gave that response, and so would only refuse OPTIONS."""
     next_method: Method | None = None
     """What the next check has to send, unless OPTIONS is failing; None if that is open."""
     is_cached: bool = False
@@ -86,12 +90,13 @@ class WebsiteOptions:
 
     def is_usable(self, now: float) -> bool:
         """Return whether regular checks may send OPTIONS, if only as a trial."""
-        may_try = now >= self._retry_at and not self._holds("refused")
+        may_try = now >= self._retry_at and not (self.is_static or self._holds(self._refusal))
         return self.front_page is not None and (self.has_passed or may_try)
 
-    def record_get(self, result: CheckResult, *, was_redirected: bool) -> None:
+    def record_get(self, result: CheckResult) -> None:
         status = result.http_status
-        is_page = result.healthy and 200 <= status < 300 and not was_redirected
+        is_page = result.healthy and 200 <= status < 300
+        self.is_static = isinstance(result, HttpSuccess) and result.origin_sign in ("file", "proxy")
         # The response itself would take too much memory for thousands of websites.
         self.front_page = (
             CheckResult(True, result.reason._replace(status=status)) if is_page else None
@@ -103,8 +108,12 @@ class WebsiteOptions:
         self._store("passed", is_true=counts)
         self._store("failing", is_true=counts and answer == "failure")
         if not (counts or had_passed):
-            self._store("refused", is_true=answer == "refusal")
+            self._store(self._refusal, is_true=answer == "refusal")
             self._retry_at = now + TRIAL_RETRY_S
+
+    @property
+    def _refusal(self) -> str:
+        return f"refused {self._generation}"
 
     def _holds(self, fact: str) -> bool:
         return bool(self._stored.get(f"{self._key} OPTIONS {fact}"))
