@@ -12,6 +12,8 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.echoed_secrets import redact_reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import sanitize_message
 
 
@@ -36,6 +38,12 @@ class CheckResult(NamedTuple):
     def http_status(self) -> int:
         """The status code of the HTTP response that decided the check; 0 if there is none."""
         return self.reason.status
+
+    def redacted(self, monitor: Monitor) -> CheckResult:
+        """Return this result without the secrets of ``monitor``. Call it before passing one on."""
+        if self is PASS_RESULT or (reason := redact_reason(monitor, self.reason)) is self.reason:
+            return self
+        return CheckResult(self.healthy, reason)
 
 
 class Progress:
