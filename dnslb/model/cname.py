@@ -12,6 +12,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.caches import clearable_cache
 from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
+from dnslb.model.sanitize_text import without_arguments
 
 CNAME = "CNAME"
 APEX_ADVICE = (
@@ -37,7 +38,10 @@ def to_target(text: str) -> str:
             raise InvalidValue(f"{text!r} is a wildcard, which cannot be the target of a CNAME")
         if not name.rpartition(".")[2].isdigit():
             return f"{name}."
-    raise InvalidValue(f"{text!r} is not a host name; a CNAME cannot point to an address or a URL")
+    raise InvalidValue(
+        f"{without_arguments(text)!r} is not a host name; a CNAME cannot point to an address or a "
+        "URL"
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from dnslb.errors import InvalidValue
+from dnslb.model.sanitize_text import without_arguments
 
 T = TypeVar("T")
 _LABEL_PATTERN = re.compile(r"[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?")
@@ -51,6 +52,8 @@ def to_name(text: str) -> str:
 
 
 def _invalid_name_error(text: str, problem: str) -> InvalidValue:
+    if (shown := without_arguments(text)) != text:
+        return InvalidValue(f"{shown!r} is not a valid DNS name")  # ``problem`` may quote the rest.
     return InvalidValue(f"{text!r} is not a valid DNS name: {problem}")
 
 

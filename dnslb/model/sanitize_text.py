@@ -7,6 +7,20 @@ import re
 MESSAGE_LENGTH_MAX = 200
 EXCERPT_LENGTH_MAX = 80
 _SECRET_PATTERN = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
+_BEFORE_QUERY_RE = re.compile(r"[^?]*\?(?=.)", re.DOTALL)
+_BEFORE_ARGUMENTS_RE = re.compile(r"\s*\S+\s(?=\s*\S)")
+
+
+def without_arguments(text: str) -> str:
+    """Return invalid input for an error, with ``...`` for what may be a query or arguments.
+
+    Those may contain a secret. The input cannot be parsed, so any text that has a slash or an
+    option counts as a command.
+    """
+    if ("/" in text or " -" in text) and (match := _BEFORE_ARGUMENTS_RE.match(text)):
+        text = f"{match[0]}..."
+    match = _BEFORE_QUERY_RE.match(text)
+    return f"{match[0]}..." if match else text
 
 
 def safe_excerpt(response: str) -> str:

@@ -16,6 +16,7 @@ from typing import Protocol
 
 from dnslb.api.text import plural
 from dnslb.errors import ConfigError, InvalidValue, Problem
+from dnslb.model.sanitize_text import without_arguments
 
 PROBLEMS_MAX = 1000
 _WARNINGS_PER_TOPIC_MAX = 10
@@ -184,8 +185,9 @@ def describe_value(value: object) -> str:
         case str() if "://" in value and "@" in value:
             return "found a URL with an @ (not shown, because it may contain a password)"
         case str():
-            cut = value[:_VALUE_SHOWN_LENGTH_MAX]
-            return f"found {cut!r}" + ("..." if cut != value else "") if value else "found nothing"
+            shown = without_arguments(value)
+            cut = shown[:_VALUE_SHOWN_LENGTH_MAX]
+            return f"found {cut!r}" + ("..." if cut != shown else "") if value else "found nothing"
         case int() | float():
             return f"found {value!r}"
         case dict():

@@ -17,6 +17,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.checks.monitor import HTTP_PORTS
+from dnslb.model.sanitize_text import without_arguments
 from dnslb.model.typo_hints import steering_hint, typo_hint
 
 K8S = "k8s://"
@@ -180,8 +181,8 @@ def _parse_url_path(path: str, syntax_hint: str) -> KubernetesSource:
 def _validate_name(description: str, text: str, pattern: re.Pattern[str]) -> None:
     if not pattern.fullmatch(text):
         raise InvalidValue(
-            f"invalid {description} {text[:80]!r} in a k8s:// URL: expected a Kubernetes name of "
-            "lower-case letters, digits and hyphens"
+            f"invalid {description} {without_arguments(text)[:80]!r} in a k8s:// URL: "
+            "expected a Kubernetes name of lower-case letters, digits and hyphens"
         )
 
 
@@ -220,6 +221,6 @@ def _parse_check(text: str) -> SourceCheck:
         if 0 < port <= 65535 and not (path and protocol == "tcp"):
             return SourceCheck(protocol, port, path)
     raise InvalidValue(
-        f"invalid check {text[:80]!r} in a k8s:// URL: expected tcp, http or https and a port, "
-        f"such as {_CHECK_EXAMPLES}"
+        f"invalid check {without_arguments(text)[:80]!r} in a k8s:// URL: expected tcp, http or "
+        f"https and a port, such as {_CHECK_EXAMPLES}"
     )

@@ -12,6 +12,7 @@ from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
 from dnslb.model.cname import CNAME, to_target
+from dnslb.model.sanitize_text import without_arguments
 
 TCP_PORT_BY_SCHEME = {
     "amqp": 5672,
@@ -40,7 +41,7 @@ TCP_PORT_BY_SCHEME = {
     "xmpp": 5222,
 }
 """URL schemes that are shorthand for a TCP check, with their default ports."""
-_URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@\[\]]+)(:\d+)?(/.*)?")
+_URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@?\s\[\]]+)(:\d+)?(/.*)?")
 
 
 def parse_address(text: str) -> str:
@@ -75,7 +76,9 @@ def normalize_url(text: str) -> str:
         port = port or ""
     elif port is None:
         if protocol not in HTTP_PORTS:
-            raise InvalidValue(f"{text!r} has no port: write {protocol}://{match[2]}:PORT")
+            raise InvalidValue(
+                f"{without_arguments(text)!r} has no port: write {protocol}://{match[2]}:PORT"
+            )
         port = f":{HTTP_PORTS[protocol]}"
     return f"{protocol}://{match[2]}{port}{match[4] or ''}"
 

@@ -9,8 +9,8 @@ from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.names import to_name
 
 SRV = "srv://"
-_URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
-_PING_URL_PATTERN = re.compile(r"(ping://)([^/:@\[\]]+)()")
+_URL = re.compile(r"(\w+://)([^/:@?\s\[\]]+)([:/].*)", re.DOTALL)
+_PING_URL_PATTERN = re.compile(r"(ping://)([^/:@?\s\[\]]+)()")
 _NUMERIC_LABEL = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
 
 

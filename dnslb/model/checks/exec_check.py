@@ -6,6 +6,7 @@ import re
 import shlex
 
 from dnslb.errors import InvalidValue
+from dnslb.model.sanitize_text import without_arguments
 
 EXEC = "exec"
 EXIT_OK = 0
@@ -19,13 +20,16 @@ EXEC_URL_EXAMPLE = (
     "exec://192.0.2.1:25/usr/lib/nagios/plugins/check_smtp -H {host} -p {port} (the port is "
     "optional)"
 )
-_URL = re.compile(r"exec://(\[[^\]]*\]|[^/:\[\]]+)(?::(\d{1,5}))?(/.+)")
+_URL = re.compile(r"exec://(\[[^\]]*\]|[^/:?\s\[\]]+)(?::(\d{1,5}))?(/.+)")
 
 
 def split_exec_url(url: str) -> tuple[str, int, str]:
     """Return the host, port (0 if omitted) and command of an exec URL, or raise `InvalidValue`."""
     if (match := _URL.fullmatch(url)) is None:
-        raise InvalidValue(f"{url[:80]!r} is not a valid exec check: expected {EXEC_URL_EXAMPLE}")
+        raise InvalidValue(
+            f"{without_arguments(url)[:80]!r} is not a valid exec check: "
+            f"expected {EXEC_URL_EXAMPLE}"
+        )
     return match[1].removeprefix("[").removesuffix("]"), int(match[2] or 0), match[3]
 
 
@@ -46,7 +50,9 @@ def command_argv(command: str, host: str, port: int) -> tuple[str, ...]:
     try:
         arguments = shlex.split(command)
     except ValueError as error:
-        raise InvalidValue(f"cannot parse the command {command!r}: {error}") from error
+        raise InvalidValue(
+            f"cannot parse the command {without_arguments(command)!r}: {error}"
+        ) from error
     return tuple(
         argument.replace("{host}", host).replace("{port}", str(port)) for argument in arguments
     )

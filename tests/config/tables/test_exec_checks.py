@@ -45,7 +45,7 @@ def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
         ),
         (
             '"exec://192.0.2.1/bin/x \'a"',
-            'cannot parse the command "/bin/x \'a": No closing quotation',
+            "cannot parse the command '/bin/x ...': No closing quotation",
         ),
         ('"exec://192.0.2.1/bin/x \\u0007 y"', "the command must be at most 1024 characters"),
     ],

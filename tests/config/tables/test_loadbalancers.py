@@ -367,7 +367,10 @@ def test_min_published_is_a_number_or_a_share(loader: ConfigLoader) -> None:
         ),
         ('"http://192.0.2.1:0"', "invalid port 0: must be between 1 and 65535"),
         ('"tcp://192.0.2.1:80/x"', "tcp checks do not support a path"),
-        ('"http://192.0.2.1:80/a b"', "invalid path '/a b': expected at most 1024 printable ASCII"),
+        (
+            '"http://192.0.2.1:80/a b"',
+            "invalid path '/a ...': expected at most 1024 printable ASCII",
+        ),
         (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint URL must not exceed 2048 characters"),
         ('"tcp://192.0.2.1"', "'tcp://192.0.2.1' has no port: write tcp://192.0.2.1:PORT"),
         ("5", 'expected an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", or a table'),
