@@ -13,6 +13,7 @@ from dnslb.cli.check import endpoints, first_results
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.http import server_name
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader
 from tests.sources.prober.endpoints import make_responder, make_server_tls_context, run_endpoint
@@ -66,6 +67,22 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
         config = ConfigLoader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice
+
+
+def test_server_name_is_advised_for_a_tls_check(run_check: RunCheck) -> None:
+    def get_failure_reason(monitor: Monitor) -> Reason | None:
+        return None if server_name(monitor) == "www.example.org" else Reason("certificate")
+
+    table_toml = 'endpoints = ["tls://127.0.0.1:465"]\n'
+    (failure,) = run_check(table_toml, get_failure_reason)
+    advice = failure.rpartition("; set ")[2]
+    assert advice == 'server-name = "www.example.org"'
+    assert run_check(table_toml + advice, get_failure_reason) == []
+
+
+def test_failed_service_check_is_shown_with_its_scheme(run_check: RunCheck) -> None:
+    failures = run_check('endpoints = ["smtps://127.0.0.1"]', lambda _: Reason("refused"))
+    assert failures == ["smtps://127.0.0.1:465: connection refused"]
 
 
 def test_options_request_is_tried_over_the_detected_protocol(run_check: RunCheck) -> None:
