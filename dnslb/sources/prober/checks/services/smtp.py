@@ -1,8 +1,8 @@
 """The ``smtp`` check, which waits for the greeting (RFC 5321, 4.2) and starts a transaction.
 
 A server with a full disk still greets, and refuses only ``MAIL FROM``. The check names no
-recipient, and so sends no mail. After the greeting, only 421 and 452 fail it, because a server may
-delay or reject an unknown client on purpose.
+recipient, and so sends no mail. After the greeting, only 421, 452 and a failure of required
+STARTTLS fail it, because a server may delay or reject an unknown client on purpose.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import re
 
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
+from dnslb.sources.prober.checks.unverified_tls import TlsRefused
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
 _REPLY_CODE_RE = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
@@ -18,7 +19,10 @@ _UNAVAILABLE_CODES = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
 _NO_MAIL_CODES = (b"421", b"452")
 _POLICY_REJECTION_RE = re.compile(rb"....[45]\.7\.")
 """An enhanced status code (RFC 3463, 3.8) that rejects this client, and maybe no other."""
+_TLS_DEMAND_RE = re.compile(rb"TLS|encrypt", re.IGNORECASE)
+"""The text that distinguishes a demand for TLS from one for a login; both have the code 530."""
 _QUIT = b"QUIT\r\n"
+_TARPIT_REPLY = Reply(tolerated_error('"no response in time" after the greeting'), _QUIT)
 UNFINISHED_GREETING_RESULT = failed("the SMTP server did not finish its greeting")
 
 
@@ -38,18 +42,55 @@ async def exchange(session: Session) -> Reply:
 
 
 async def _try_sender(session: Session) -> Reply:
-    session.set_fallback(Reply(tolerated_error('"no response in time" after the greeting'), _QUIT))
+    session.set_fallback(_TARPIT_REPLY)
     try:
         line = await _start_transaction(session)
-        # A submission port usually demands TLS before it looks at its disk (RFC 3207, 4).
         if line.startswith(b"530") and not session.is_encrypted:
-            line = await _command(session, b"STARTTLS")
-            if line.startswith(b"220"):
+            # A submission port usually demands TLS before it looks at its disk (RFC 3207, 4).
+            if _TLS_DEMAND_RE.search(line):
+                if (reply := await _start_required_tls(session)) is not None:
+                    return reply
+                line = await _start_transaction(session)
+            # This server may only want a login, so its clients may not need TLS.
+            elif (line := await _command(session, b"STARTTLS")).startswith(b"220"):
                 await session.start_tls(session.server_name)
                 line = await _start_transaction(session)
     except CheckFailed as failure:
         return Reply(tolerated_error(f'"{failure.result.message}" after the greeting'))
     return Reply(_result_of_reply(line), _QUIT)
+
+
+async def _start_required_tls(session: Session) -> Reply | None:
+    """Switch to TLS and return None, or else return the outcome of the check.
+
+    Raises `CheckFailed` for a local error, and for a TLS alert, which may only demand a client
+    certificate.
+    """
+    try:
+        line = await _command(session, b"STARTTLS")
+        if not line.startswith(b"220"):
+            result = PASS_RESULT if _refuses_only_us(line) else _tls_failure(quote_error(line))
+            return Reply(result, _QUIT)
+        session.require_more(_tls_failure("no handshake in time"))
+        await session.start_tls(session.server_name)
+    except CheckFailed as failure:
+        if isinstance(failure, TlsRefused) or failure.result.healthy is None:
+            raise
+        return Reply(_tls_failure(failure.result.message))
+    session.set_fallback(_TARPIT_REPLY)
+    return None
+
+
+def _refuses_only_us(line: bytes) -> bool:
+    """Return whether an error in reply to STARTTLS concerns only this client."""
+    # Postfix sends "454 4.7.0" both for an unusable key and for its limit of sessions per client.
+    if line.startswith(b"454"):
+        return b"too many" in line.lower()
+    return bool(_POLICY_REJECTION_RE.match(line))
+
+
+def _tls_failure(error: str) -> CheckResult:
+    return failed(f"the SMTP server requires STARTTLS, which failed: {error}")
 
 
 async def _start_transaction(session: Session) -> bytes:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 import trio
 
@@ -21,6 +23,11 @@ from tests.sources.prober.checks.services.scripted_servers import (
 
 EXCHANGE = RECORDED_EXCHANGES["smtp"]
 UNTIL_EHLO, UNTIL_MAIL = EXCHANGE[:3], EXCHANGE[:5]
+UNTIL_STARTTLS = (
+    *UNTIL_MAIL,
+    b"530 5.7.0 Must issue a STARTTLS command first\r\n",
+    b"STARTTLS\r\n",
+)
 
 
 async def check(port: int, greeting_s: float = TIMEOUT_S) -> CheckResult:
@@ -65,9 +72,14 @@ async def test_late_last_line_passes_whatever_the_timeout() -> None:
         ((*UNTIL_EHLO, b"502 unknown command\r\n"), True, "success"),
         ((*UNTIL_MAIL, b"530 log in\r\n", b"STARTTLS\r\n", b"502 no\r\n"), True, "success"),
         ((*UNTIL_MAIL, b"451 4.3.0 lookup failure\r\n"), True, 'despite the error "451'),
+        ((*UNTIL_MAIL, b"530 log in\r\n", b"STARTTLS\r\n", b"454 no\r\n"), True, "despite"),
+        ((*UNTIL_STARTTLS, b"454 4.7.0 TLS not available\r\n"), False, "requires STARTTLS"),
+        ((*UNTIL_STARTTLS, b"502 5.5.1 not implemented\r\n"), False, "requires STARTTLS"),
+        ((*UNTIL_STARTTLS, b"454 4.7.0 too many new TLS sessions\r\n"), True, "success"),
+        ((*UNTIL_STARTTLS, b"554 5.7.1 access denied\r\n"), True, "success"),
     ],
 )
-async def test_only_421_and_452_fail_after_the_greeting(
+async def test_only_errors_that_affect_every_client_fail_after_the_greeting(
     messages: tuple[bytes, ...], is_healthy: bool, text: str
 ) -> None:
     server = ScriptedServer(*messages)
@@ -84,3 +96,33 @@ async def test_tarpit_after_the_greeting_passes_with_a_notice() -> None:
     async with endpoints.run_endpoint(ScriptedServer(*EXCHANGE[:2])) as port:
         result = await wait_for_message(port, "after the greeting")
     assert (result.healthy, result.reason.kind) == (True, "service-error")
+
+
+@pytest.mark.parametrize(
+    ("response", "is_healthy", "text"),
+    [
+        (b"", False, "requires STARTTLS, which failed: the server closed the connection"),
+        (b"this is not TLS\r\n", False, "requires STARTTLS, which failed: "),
+        (None, False, "requires STARTTLS, which failed: no handshake in time"),
+        (b"\x15\x03\x03\x00\x02\x02\x28", True, "after the greeting"),
+    ],
+    ids=["closed", "garbage", "hung", "alert"],
+)
+async def test_broken_handshake_fails_if_starttls_is_required(
+    response: bytes | None, is_healthy: bool, text: str
+) -> None:
+    async def serve(stream: trio.abc.Stream) -> None:
+        with contextlib.suppress(trio.BrokenResourceError):
+            for reply in (*UNTIL_STARTTLS[1::2], b"220 go ahead\r\n"):
+                await stream.send_all(reply)
+                await stream.receive_some()
+            if response is None:
+                await trio.sleep_forever()
+            else:
+                await stream.send_all(response)
+        await stream.aclose()
+
+    async with endpoints.run_endpoint(serve) as port:
+        result = await (wait_for_message(port, text) if response is None else check(port))
+    assert result.healthy is is_healthy
+    assert text in result.message
