@@ -77,9 +77,16 @@ class ServerResponses:
     """The responses of one name's servers to its stored check, and to those that may replace it."""
 
     def __init__(
-        self, lb: LoadBalancer, stored: StoredAutoCheck, votes: VoteDetails, quorum: int
+        self,
+        lb: LoadBalancer,
+        stored: StoredAutoCheck,
+        votes: VoteDetails,
+        quorum: int,
+        redirecting: Collection[str],
     ) -> None:
         self._stored = stored
+        # The addresses that pass their http check only by a redirect to https.
+        self._redirecting = redirecting
         self._own = _responses(lb.auto_checks.checks, votes, quorum)
         self._other = _responses(lb.auto_checks.detection_only, votes, quorum)
         # The responses of the servers that have ever passed the stored check.
@@ -127,6 +134,7 @@ class ServerResponses:
         if not passing:
             return None
         lacking = working.union(self._own.keys() & stored.http_only_addresses) - passing.keys()
+        lacking -= {host for host in self._redirecting if self._other[host].is_down}
         if not lacking:
             return Proposal(moved)
         if (addresses := tuple(sorted(lacking))) != stored.http_only_addresses:

@@ -51,6 +51,7 @@ from dnslb.model.state.stored_state import (
     update_rows,
 )
 from dnslb.model.state.tables import RowChange
+from dnslb.model.votes.health import DOWN
 
 _REASON_LENGTH_MAX = 200
 
@@ -121,10 +122,26 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
     message = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    # With a new generation, every agent starts new checks, which have no earlier votes.
-    generations = {lb: context.balancers[lb].lb.auto_checks.generation + 1 for lb in auto_lbs}
-    rows = {lb: StoredAutoCheck(UNDETECTED, generation=n) for lb, n in generations.items()}
+    rows = {lb: _discarded_check(lb, context) for lb in auto_lbs}
     return AcceptedCommand((update_rows(auto_checks=rows),), message)
+
+
+def _discarded_check(name: str, context: CommandContext) -> StoredAutoCheck:
+    """Return the row that starts a new detection, and keeps the failed addresses down."""
+    health = context.balancers[name].health
+    auto_checks = health.lb.auto_checks
+    stored = context.auto_checks.get(name, StoredAutoCheck(UNDETECTED))
+    if stored.check.protocol == UNDETECTED.protocol:
+        down = set(stored.passed_addresses)
+    else:
+        down = {
+            entry.address
+            for entry in health.addresses
+            if entry.best_role(health.states)[1] == DOWN and not health.is_unproven(entry.address)
+        }
+    check = UNDETECTED._replace(port=stored.check.port, unverified=stored.check.unverified)
+    # With a new generation, every agent starts new checks, which have no earlier votes.
+    return StoredAutoCheck(check, tuple(sorted(down)), generation=auto_checks.generation + 1)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:

@@ -14,6 +14,7 @@ from dnslb.model.balancers.auto_checks import (
     DetectionResult,
     detect_check,
     detection_result,
+    failed_hosts,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
@@ -84,6 +85,7 @@ async def test_application_that_is_down_on_one_server_does_not_weaken_the_check(
     detected = detect_check([working, other])
     assert detected is not None
     assert bool(detected.leads_to) is accepts_redirect
+    assert failed_hosts([working, other]) == (set() if accepts_redirect else {other.host})
 
 
 async def test_failure_of_a_published_www_is_not_excused() -> None:
