@@ -288,7 +288,17 @@ def detected_check_messages(status: Status) -> Iterator[messages.DetectedCheck]:
                 "status": check.status,
                 "redirect": check.leads_to,
                 "unverified": check.unverified,
+                "down": _auto_check_failures(status, name),
             }
+
+
+def _auto_check_failures(status: Status, name: str) -> dict[str, str]:
+    lb_view = status.loadbalancers.get(name)
+    return {
+        view.endpoint.address: str(view.down_reason or view.reason)
+        for view in (lb_view.endpoints if lb_view else ())
+        if view.request_url and view.verdict.state == "down"
+    }
 
 
 def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> messages.Endpoint:

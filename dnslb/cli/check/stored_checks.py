@@ -6,6 +6,7 @@ Detecting them afresh would accept whatever the servers return now, also during 
 from __future__ import annotations
 
 import os
+from typing import NamedTuple
 
 import trio
 
@@ -23,31 +24,47 @@ from dnslb.model.balancers.auto_checks import AutoCheck, is_applicable
 _WAIT_S_MAX = 3.0
 
 
-async def fetch_stored_checks(config: Config) -> tuple[dict[str, AutoCheck], list[str]]:
-    """Return the daemon's website checks that apply to ``config``, by name, and any warning."""
+class StoredChecks(NamedTuple):
+    """What the running daemon reports about its auto-detected checks."""
+
+    checks: dict[str, AutoCheck]
+    """The website checks that apply to the configuration, by name."""
+    failures: dict[tuple[str, str], str]
+    """Why an address is down, by name and address."""
+    warnings: list[str]
+
+
+async def fetch_stored_checks(config: Config) -> StoredChecks:
+    """Query the daemon, if it is running and ``config`` has bare addresses."""
     lbs = {lb.name: lb for lb in config.loadbalancers if lb.auto_checks.servers}
     if not lbs or not await trio.to_thread.run_sync(os.path.exists, socket := find_socket(config)):
-        return {}, []
+        return StoredChecks({}, {}, [])
     try:
         with trio.fail_after(_WAIT_S_MAX):
             messages = (await call_control_api(socket, "/detected-checks")).body
     except (DaemonNotRunning, UnknownToDaemon):  # Before an upgrade, the daemon lacks the route.
-        return {}, []
+        return StoredChecks({}, {}, [])
     except (LocalError, CommandRefused, trio.TooSlowError) as error:
         reason = str(error) or f"no response within {_WAIT_S_MAX:g} s"
         warning = (
             f"cannot get the daemon's auto-detected checks ({reason}); they were detected again, "
             "and may pass a response that the daemon rejects"
         )
-        return {}, [warning]
+        return StoredChecks({}, {}, [warning])
     checks = {message["lb"]: _to_check(message) for message in messages}
-    return {
+    applicable_checks = {
         name: check
         for name, check in checks.items()
         if name in lbs
         and check.protocol != "tcp"
         and is_applicable(check, lbs[name].auto_checks.servers[0].monitor)
-    }, []
+    }
+    failures = {
+        (message["lb"], address): reason
+        for message in messages
+        for address, reason in message["down"].items()
+    }
+    return StoredChecks(applicable_checks, failures, [])
 
 
 def _to_check(message: DetectedCheck) -> AutoCheck:

@@ -12,11 +12,16 @@ from dnslb.model.balancers.auto_checks import UNDETECTED, AutoCheck, StoredAutoC
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader
+from tests.decide.auto_check_servers import auto_checked_balancer, report_responses
+from tests.decide.controller_sim import ControllerSim, settings
+from tests.decide.state.test_stronger_checks import A, B, only_https
 
 NAME = "a.example"
 HTTPS = AutoCheck("https", 443)
 REFUSED = CheckResult(False, Reason("refused"))
 NOT_FOUND = CheckResult(False, Reason("status", status=404))
+WWW = f"https://www.{NAME}"
+WWW_FAILS = CheckResult(False, Reason("status", status=502, leads_to=WWW, redirected_to=f"{WWW}/"))
 
 
 @pytest.fixture
@@ -28,12 +33,12 @@ def config(tmp_path):
 def run(config, monkeypatch):
     """Return a function that checks servers with the given results."""
 
-    async def run(https, http, stored=None, *, is_trusted=True):
+    async def run(https, http, stored=None, *, is_trusted=True, down=(), https_by_host=()):
         async def check_once(monitor, context):
             if monitor.protocol == "http":
                 return http
             if is_trusted or monitor.unverified:
-                return https
+                return dict(https_by_host).get(monitor.host, https)
             return CheckResult(False, Reason("certificate", "it is self-signed"))
 
         async def keep_result(monitor, result, context):
@@ -46,7 +51,7 @@ def run(config, monkeypatch):
         monkeypatch.setattr(endpoints, "diagnose", keep_result)
         monkeypatch.setattr(endpoints, "fetch_accepted_response", no_response)
         checks = {NAME: stored} if stored else {}
-        return await endpoints.check_endpoints_once(config.loadbalancers, checks)
+        return await endpoints.check_endpoints_once(config.loadbalancers, checks, dict(down))
 
     return run
 
@@ -79,6 +84,34 @@ async def test_verified_check_fails_on_a_rejected_certificate(run):
     assert (await run(PASS_RESULT, PASS_RESULT, HTTPS, is_trusted=False)).n_up == 0
 
 
+async def test_address_that_the_daemon_has_down_does_not_pass(run):
+    down = {(NAME, "127.0.0.1"): "HTTP 502 for OPTIONS /"}
+    summary = await run(PASS_RESULT, REFUSED, HTTPS, down=down)
+    assert summary.n_up == 1
+    [failure] = summary.failures
+    assert str(failure) == (
+        "127.0.0.1: the running daemon has it down (HTTP 502 for OPTIONS /), although it has "
+        "passed a single check here"
+    )
+    assert len((await run(REFUSED, REFUSED, HTTPS, down=down)).failures) == 2
+
+
+async def test_failure_behind_a_redirect_is_shown_without_advice_to_learn(run):
+    summary = await run(WWW_FAILS, REFUSED, HTTPS)
+    sentence = f"https redirected to {WWW}/: HTTP 502"
+    assert [failure.sentence for failure in summary.failures] == [sentence] * 2
+
+
+async def test_stored_check_that_stops_at_the_redirect_gets_a_warning_once_www_is_served(run):
+    stored = HTTPS._replace(leads_to=WWW)
+    elsewhere = await run(WWW_FAILS, REFUSED, stored)
+    assert (elsewhere.n_up, elsewhere.notices) == (2, ())
+    served = await run(PASS_RESULT, REFUSED, stored, https_by_host={"127.0.0.1": WWW_FAILS})
+    assert [failure.endpoint for failure in served.failures] == ["127.0.0.1"]
+    [warning] = served.notices
+    assert warning.sentence.endswith(f"run dnslbctl learn {NAME}")
+
+
 async def fetch(config, monkeypatch, tmp_path, respond):
     async def call_control_api(socket, path):
         return ControlResponse(respond(), {})
@@ -99,9 +132,20 @@ async def fetch(config, monkeypatch, tmp_path, respond):
 async def test_website_check_is_fetched_from_the_daemon(
     config, monkeypatch, tmp_path, check, is_used
 ):
-    status = SimpleNamespace(auto_checks=dict.fromkeys([NAME, "b.example"], StoredAutoCheck(check)))
+    checks = dict.fromkeys([NAME, "b.example"], StoredAutoCheck(check))
+    status = SimpleNamespace(auto_checks=checks, loadbalancers={})
     fetched = await fetch(config, monkeypatch, tmp_path, lambda: [*detected_check_messages(status)])
-    assert fetched == ({NAME: check} if is_used else {}, [])
+    assert fetched == ({NAME: check} if is_used else {}, {}, [])
+
+
+async def test_failed_addresses_are_fetched_from_the_daemon(config, monkeypatch, tmp_path):
+    sim = ControllerSim(settings(auto_checked_balancer(A, B, name=NAME))).start()
+    for response in ("200", "502"):
+        for _ in range(5):
+            report_responses(sim, {A: only_https(response), B: only_https("200")})
+    messages = [*detected_check_messages(sim.status)]
+    _, failures, _ = await fetch(config, monkeypatch, tmp_path, lambda: messages)
+    assert failures == {(NAME, A): "HTTP 502"}
 
 
 @pytest.mark.parametrize(
@@ -113,5 +157,5 @@ async def test_daemon_that_cannot_be_queried_causes_a_warning(
     def fail():
         raise error("permission denied")
 
-    checks, warnings = await fetch(config, monkeypatch, tmp_path, fail)
-    assert (checks, len(warnings)) == ({}, warning_count)
+    checks, failures, warnings = await fetch(config, monkeypatch, tmp_path, fail)
+    assert (checks, failures, len(warnings)) == ({}, {}, warning_count)
