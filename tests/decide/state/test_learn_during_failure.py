@@ -4,6 +4,7 @@ import pytest
 
 from dnslb.model.balancers.auto_checks import StoredAutoCheck
 from tests.decide.auto_check_servers import (
+    OTHER_NAME,
     REDIRECT_MESSAGE,
     REFUSED_MESSAGE,
     UNTRUSTED,
@@ -51,6 +52,8 @@ def test_redirect_to_https_on_another_port_is_checked_over_http():
     [
         (REDIRECTING, CACHED_REDIRECTING),
         (BOTH, ("502", "200")),
+        (BOTH, (f"{OTHER_NAME}200", "200")),
+        (BOTH, ONLY_HTTP),
         (only_https("200"), only_https("404")),
         (only_https("200"), only_https(f"{UNTRUSTED}200")),
         (only_https(f"{UNTRUSTED}200"), only_https(f"{UNTRUSTED}502")),
@@ -86,13 +89,12 @@ def test_outage_continues_through_learn(failed):
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
-@pytest.mark.parametrize("other", [ONLY_HTTP, BOTH])
-def test_learn_accepts_http_from_a_server_that_has_closed_its_https_port(other):
+def test_learn_accepts_http_once_no_server_has_https():
     sim = start()
     respond(sim, BOTH)
-    respond(sim, ONLY_HTTP, other, 10)
+    respond(sim, ONLY_HTTP, seconds=10)
     assert sim.command("learn", WWW).ok
-    assert respond(sim, ONLY_HTTP, other, 120) == HTTP
+    assert respond(sim, ONLY_HTTP, seconds=120) == HTTP
     assert sim.dns(WWW) == (A, B)
 
 
