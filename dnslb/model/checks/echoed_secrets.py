@@ -107,7 +107,10 @@ def _secret_values(monitor: Monitor, fields: Collection[str]) -> set[str]:
     server_re = rf"\{{host\}}|\{{port\}}|{re.escape(monitor.host)}"
     words = (word for field in fields for word in field.split())
     values = {
-        piece for word in words for value in _values_in(word) for piece in re.split(server_re, value)
+        piece
+        for word in words
+        for value in _values_in(word)
+        for piece in re.split(server_re, value)
     }
     values.update([part for value in values for part in _SEPARATOR_RE.split(value)])
     return {

@@ -61,7 +61,9 @@ def errors_of(loader: ConfigLoader, toml: str) -> str:
 )
 def test_configuration_error_has_no_secret(loader: ConfigLoader, setting: str) -> None:
     texts = [json.dumps(typo) for url in URLS for typo in typos_of(url)]
-    tables = (f'[lb."n{i}.example.org"]\n{setting.replace("URL", t)}\n' for i, t in enumerate(texts))
+    tables = (
+        f'[lb."n{i}.example.org"]\n{setting.replace("URL", t)}\n' for i, t in enumerate(texts)
+    )
     lines = errors_of(loader, "".join(tables)).splitlines()
     assert [line for line in lines if SECRET in line] == []
 

@@ -49,8 +49,10 @@ async def run_scheduled(monitor: Monitor) -> CheckResult:
         with CheckRunner[int](nursery, TrustStore(), lambda: None) as runner:
             check = runner.start(0, monitor)
             assert not isinstance(check, CheckResult)
-            while not (result := dict(runner.collect()).get(0) or check.failure_so_far):
+            result = None
+            while result is None:  # A partial result wakes nobody.
                 await trio.sleep(0.01)
+                result = dict(runner.collect()).get(0) or check.failure_so_far
             nursery.cancel_scope.cancel()
     return result
 

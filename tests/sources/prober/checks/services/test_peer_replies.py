@@ -16,7 +16,6 @@ from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import spoken_protocols
-from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.spoken_protocols import ReplyHistory, SeenProtocolStore
 from dnslb.sources.prober.one_off_check import OneOffChecker
 from dnslb.sources.prober.result import PASS_RESULT
@@ -87,7 +86,9 @@ async def name_server(host: str, addresses: list[str], flags: int) -> AsyncItera
             query, client = await sock.recvfrom(512)
             response = dns.message.make_response(dns.message.from_wire(query))
             response.flags |= flags
-            response.answer = [dns.rrset.from_text("a.example.", 9, "IN", "A", a) for a in addresses]
+            response.answer = [
+                dns.rrset.from_text("a.example.", 9, "IN", "A", a) for a in addresses
+            ]
             await sock.sendto(response.to_wire(), client)
 
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as sock:
