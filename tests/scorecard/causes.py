@@ -8,6 +8,9 @@ CAUSES = {
     "caches": "Caches keep a fallback, or a server that fails next, for one TTL.",
     "guard": "The guard holds three of four failed servers.",
     "overload": "A failover overloads servers that cannot carry the whole load.",
+    "url-burst": (
+        "Ten URL checks that confirm a failure together trip a limiter, which then delays the rest."
+    ),
     "late-page": "A page is retried after dnslb's own uplink is back, but before the checks pass.",
     "odd-name": (
         "A name that is added while most of its servers are down gets a warning of its own, after "

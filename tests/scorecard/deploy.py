@@ -13,7 +13,7 @@ from tests.scorecard.world import Change
 if TYPE_CHECKING:
     from tests.scorecard.simulation import CaseSimulation
 
-JOB_FLAGS = "--reason deployment --keep-others"
+JOB_FLAGS = "--reason deployment"
 FLAGS_BY_COMMAND = {
     "drain": f"{JOB_FLAGS} --for 30m --wait",
     "clear": f"{JOB_FLAGS} --wait --timeout {CLEAR_TIMEOUT_S}",
