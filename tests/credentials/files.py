@@ -80,6 +80,7 @@ async def heartbeat_client(config, _path, alerts=None):
         status,
         may_write=lambda: True,
         is_stable=lambda: True,
+        has_undelivered_page=lambda: False,
         request_status=lambda: status.set(status.value),
         alerts=alerts or Mock(),
     )

@@ -137,6 +137,7 @@ def test_upgrade_keeps_drains_and_failover_and_pages_only_from_the_last_old_memb
 
     installation.start("m1", None)
     installation.wait_for_leader("m1")
+    cluster.wait(lambda: installation.drain_reasons("m1"))  # The leader's state follows its name.
     assert installation.drain_reasons("m1") == {"before", "midway"}
     installation.ctl("m1", "clear", "192.0.2.2")
     installation.dns.expect_change(2, 3, 4, 5, 6)
