@@ -55,7 +55,7 @@ class GuardedSim(HostingSim):
             return super()._respond(monitor, now)
         limiter_status = self._send(monitor.host, now)
         if self._redirects and not limiter_status:
-            probe = self.schedule.probes[monitor]
+            probe = self._probe
             turn_at = take_redirect_turn(probe, probe.website, now)
             self._redirect_wait_s = turn_at - now
             limiter_status = self._send(monitor.host, turn_at)
@@ -66,6 +66,7 @@ class GuardedSim(HostingSim):
 
     def _start_check(self, check: Check) -> None:
         self._redirect_wait_s = 0.0
+        self._probe = check.probe  # The monitor of an OPTIONS request is in no list.
         super()._start_check(check)
         self.handles[-1].delayed_s = self._redirect_wait_s
 

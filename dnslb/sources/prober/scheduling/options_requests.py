@@ -96,7 +96,8 @@ class WebsiteOptions:
     def record_get(self, result: CheckResult) -> None:
         status = result.http_status
         is_page = result.healthy and 200 <= status < 300
-        self.is_static = isinstance(result, HttpSuccess) and result.origin_sign in ("file", "proxy")
+        sign = result.origin_sign if is_page and isinstance(result, HttpSuccess) else None
+        self.is_static = sign in ("file", "proxy")
         # The response itself would take too much memory for thousands of websites.
         self.front_page = (
             CheckResult(True, result.reason._replace(status=status)) if is_page else None
