@@ -14,7 +14,7 @@ from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader
 from tests.decide.auto_check_servers import auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, settings
-from tests.decide.state.test_stronger_checks import A, B, only_https
+from tests.decide.state.detection_setup import A, B, only_https
 
 NAME = "a.example"
 HTTPS = AutoCheck("https", 443)

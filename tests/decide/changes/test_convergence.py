@@ -9,7 +9,6 @@ import pytest
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.dns.records import (
-    Failure,
     Plan,
     RRset,
     RRsetKey,
@@ -18,6 +17,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.state.decision_settings import Settings
+from tests.decide.changes.ttl_setup import RefusedTtlSim
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
@@ -100,15 +100,6 @@ def test_ttl_is_lowered_only_to_the_minimum_of_the_zone(
     (alert,) = sim.status.attention
     assert alert.next.startswith("to accept this, set ttl = 3600 ")
     assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (write_count, 3600)
-
-
-class RefusedTtlSim(ControllerSim):
-    """A provider that refuses TTLs below a minimum which dnslb does not know."""
-
-    def _write(self, plan: Plan) -> WriteEnded:
-        if any(change.after and change.after.ttl < 600 for change in plan.changes):
-            self.write_failures.append(Failure("refused", "the TTL is too low"))
-        return super()._write(plan)
 
 
 def test_refused_default_ttl_blocks_neither_a_withdrawal_nor_a_return() -> None:

@@ -12,7 +12,7 @@ from tests.decide.auto_check_servers import (
     report_responses,
 )
 from tests.decide.controller_sim import ControllerSim
-from tests.decide.state.test_stronger_checks import (
+from tests.decide.state.detection_setup import (
     BOTH,
     HTTP,
     HTTPS,

@@ -1,7 +1,6 @@
 """A stored auto-detected check follows a website that improves, and only ``learn`` relaxes it."""
 
 import pytest
-from msgspec.structs import replace
 
 from dnslb.decide import check_detection
 from dnslb.decide.events_and_actions import ReportArrived
@@ -16,39 +15,20 @@ from tests.decide.auto_check_servers import (
     report_responses,
 )
 from tests.decide.controller_sim import ControllerSim, settings
+from tests.decide.state.detection_setup import (
+    BOTH,
+    HTTP,
+    HTTPS,
+    ONLY_HTTP,
+    A,
+    B,
+    only_https,
+    respond,
+    start,
+    warnings,
+)
 
-A, B = "192.0.2.1", "192.0.2.2"
-HTTP, HTTPS = AutoCheck("http", 80), AutoCheck("https", 443)
-ONLY_HTTP = (REFUSED_MESSAGE, "200")
 STOPPED = (REFUSED_MESSAGE, REFUSED_MESSAGE)
-BOTH = ("200", "200")
-
-
-def only_https(response):
-    return response, REFUSED_MESSAGE
-
-
-def start(stored=None):
-    sim = ControllerSim(settings(auto_checked_balancer(A, B)))
-    if stored is not None:
-        sim = ControllerSim(sim.settings, state=replace(sim.state, auto_checks={WWW: stored}))
-    sim.publish(WWW, A, B)
-    return sim.start()
-
-
-def respond(sim, first, second=None, seconds=0, step_s=5):
-    """Report the https and http responses of both servers for a time; return the stored check."""
-    responses = {A: first, B: second or first}
-    for _ in range(5):
-        report_responses(sim, responses)
-    for _ in range(seconds // step_s):
-        sim.wait(step_s, keep_fresh=False)
-        report_responses(sim, responses)
-    return sim.state.auto_checks[WWW].check
-
-
-def warnings(sim):
-    return [alert for alert in sim.status.attention if alert.kind == "visitors"]
 
 
 def test_check_moves_to_https_as_soon_as_all_servers_pass_it():
