@@ -10,8 +10,8 @@ from tests.decide.auto_check_servers import (
     report_responses,
 )
 from tests.decide.controller_sim import ControllerSim, settings
-from tests.decide.state.check_setup import A, B
 
+A, B = "192.0.2.1", "192.0.2.2"
 HTTP, HTTPS = AutoCheck("http", 80), AutoCheck("https", 443)
 ONLY_HTTP = (REFUSED_MESSAGE, "200")
 BOTH = ("200", "200")
@@ -38,3 +38,7 @@ def respond(sim, first, second=None, seconds=0, step_s=5):
 
 def warnings(sim):
     return [alert for alert in sim.status.attention if alert.kind == "visitors"]
+
+
+def only_https(response):
+    return response, REFUSED_MESSAGE
