@@ -40,7 +40,7 @@ from dnslb.net.system.journald import JournaldFormatter, is_journald_stream, pri
 from dnslb.net.system.log_queue import queued_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context, read_validity
-from dnslb.sources.prober.checks.web.http import DAY_S, TrustStore
+from dnslb.sources.prober.checks.web.trust_store import DAY_S, TrustStore
 from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0

@@ -8,7 +8,7 @@ from dnslb.advice.response_origin import PassingCheck, summarize_origins
 from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.response_origin import OriginNote
-from dnslb.sources.prober.checks.web.http import fill_unique_query
+from dnslb.sources.prober.checks.web.request_target import fill_unique_query
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from dnslb.cli.init.survey import SurveyedName, probe_names
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.net.http.client import ClientResponse
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.one_off_budget import OneOffBudget
 from tests.cli.init.sample_data import BIND_ZONE_LOCATION
 from tests.scorecard.limiters import LIMITERS, Ban, TokenBucket

@@ -21,7 +21,7 @@ from dnslb.sources.etcd.apis import EtcdV2Api, EtcdV3Api
 from dnslb.sources.etcd.client import Credentials, EtcdHttp
 from dnslb.sources.prober.checks.diagnosis.http_diagnosis import diagnose
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from tests.credentials.damage import OLD
 from tests.credentials.echo_server import MARK, EchoHandler
 from tests.credentials.files import EVENT, FILES, CredentialFile, heartbeat_client

@@ -17,7 +17,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.sources.prober import result
 from dnslb.sources.prober.checks.cname import TargetResolver
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.election.kubernetes.memory_api import InMemoryApiClient
 from tests.generated import declarations

@@ -9,7 +9,7 @@ import trio
 from dnslb.advice.check_failures import describe_limiter, describe_presumed_ban
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import Pace
+from dnslb.sources.prober.checks.web.check_services import Pace
 from dnslb.sources.prober.one_off_budget import OneOffBudget
 from dnslb.sources.prober.result import CheckResult
 

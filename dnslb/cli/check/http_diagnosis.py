@@ -12,7 +12,8 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import HttpSuccess, TrustStore
+from dnslb.sources.prober.checks.web.http import HttpSuccess
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 

@@ -32,7 +32,7 @@ from dnslb.model.grouping import group_by
 from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 from dnslb.net.tls import TlsFiles
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 
 LOOKUP_TIMEOUT_S = 60.0
 """The time for looking up each hundred names."""

@@ -12,7 +12,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts
-from dnslb.sources.prober.checks.web.http import server_name
+from dnslb.sources.prober.checks.web.request_target import server_name
 
 EXPIRY_KIND = Kind.CERTIFICATE_EXPIRES
 ALERTS_MAX = 20

@@ -31,7 +31,7 @@ import trio
 
 from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks.web.http import Pace, unpaced
+from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
 from dnslb.sources.prober.limiter_rules import (
     PAUSE_S,
     QUIET_AFTER_COUNT,

@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dnslb.cli.check import endpoints as endpoint_trial, main
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from tests.system.ports import free_port
 from tests.system.servers.web_servers import WebServers
 

@@ -13,7 +13,7 @@ from dnslb.cli.check import endpoints, first_results
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.checks.web.http import server_name
+from dnslb.sources.prober.checks.web.request_target import server_name
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader
 from tests.sources.prober.endpoints import make_responder, make_server_tls_context, run_endpoint

@@ -9,7 +9,7 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 

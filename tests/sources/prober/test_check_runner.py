@@ -17,7 +17,7 @@ from dnslb.errors import LocalError
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import (
     ALWAYS_HEALTHY_RESULT,
     PASS_RESULT,

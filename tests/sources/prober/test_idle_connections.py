@@ -28,7 +28,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import graceful_close, idle_connections
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.idle_connections import (
     DROPPED_BYTES_MAX,
     EARLY_CLOSES_MAX,

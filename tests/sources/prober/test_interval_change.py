@@ -12,7 +12,7 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.sources.prober.endpoints import make_responder, make_server_tls_context, run_endpoint
 from tests.sources.prober.hosting_sim import HostingSim

@@ -28,6 +28,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.idle_connections import IdleConnectionManager
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.request_pacer import RequestPacer
@@ -154,7 +155,7 @@ async def test_check_notes_what_responds_in_place_of_the_application(
 
 async def test_check_looks_at_a_404_that_auto_detection_accepts(nginx_site: NginxSite) -> None:
     monitor = replace(nginx_site.monitor("web", "/missing"), expect=OK_RANGES, kind="website")
-    context = CheckContext(http.TrustStore())
+    context = CheckContext(TrustStore())
     response = await fetch_accepted_response(monitor, await http.check(monitor), context)
     assert response is not None
     assert (response.status, response.origin_sign) == (404, "proxy")

@@ -20,7 +20,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.sources.prober import endpoints
 

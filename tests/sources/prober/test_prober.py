@@ -13,7 +13,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.check_runner import CheckRunner
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S_MAX, Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, inconclusive
 from dnslb.sources.prober.scheduling.probe import Check

@@ -11,7 +11,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import ping
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, timed_out
 from tests.system.faults.network import MakeNetwork, Network, make_network
 

@@ -16,7 +16,7 @@ from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, 
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program

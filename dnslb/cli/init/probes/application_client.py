@@ -21,7 +21,7 @@ from dnslb.model.balancers.auto_checks import BAD_HOST_CODES
 from dnslb.model.checks.http_options import Method
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.client import ClientResponse
-from dnslb.sources.prober.checks.web.http import fill_unique_query
+from dnslb.sources.prober.checks.web.request_target import fill_unique_query
 
 REQUESTS_MAX = 120
 """The maximum number of requests per name and server, including retries."""

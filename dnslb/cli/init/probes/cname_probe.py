@@ -11,7 +11,8 @@ from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.cname import to_target
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import HttpSuccess, TrustStore
+from dnslb.sources.prober.checks.web.http import HttpSuccess
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 TIMEOUT_S = 3.0

@@ -34,7 +34,7 @@ from dnslb.sources.prober.checks.diagnosis.service_detection import (
 )
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.services import postgres
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 
 GREETING_WAIT_S = 2.0

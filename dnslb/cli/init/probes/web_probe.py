@@ -45,14 +45,11 @@ from dnslb.net.http.client import (
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
+from dnslb.sources.prober.checks.web.check_services import Pace
 from dnslb.sources.prober.checks.web.codec import CLOSED
-from dnslb.sources.prober.checks.web.http import (
-    Pace,
-    TrustStore,
-    first_target,
-    send_request,
-    server_name,
-)
+from dnslb.sources.prober.checks.web.http import send_request
+from dnslb.sources.prober.checks.web.request_target import first_target, server_name
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.one_off_budget import OneOffBudget
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 

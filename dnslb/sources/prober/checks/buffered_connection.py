@@ -9,7 +9,7 @@ import trio
 
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import tcp
-from dnslb.sources.prober.checks.web.http import result_of_connection_error
+from dnslb.sources.prober.checks.web.connection_errors import result_of_connection_error
 from dnslb.sources.prober.result import CheckFailed, failed
 
 RECEIVED_BYTES_MAX = 65_536

@@ -31,7 +31,7 @@ from dnslb.sources.prober.checks.spoken_protocols import (
     server_key,
 )
 from dnslb.sources.prober.checks.unverified_tls import TlsRefused, UpgradableConnection
-from dnslb.sources.prober.checks.web.http import CheckServices
+from dnslb.sources.prober.checks.web.check_services import CheckServices
 from dnslb.sources.prober.result import (
     PASS_RESULT,
     CheckFailed,

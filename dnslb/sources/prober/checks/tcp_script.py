@@ -10,7 +10,7 @@ from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks import proxy_header, service_base
 from dnslb.sources.prober.checks.buffered_connection import CLOSED, RESPONSE_TOO_LONG, Connection
 from dnslb.sources.prober.checks.services import mqtt
-from dnslb.sources.prober.checks.web.http import CheckServices
+from dnslb.sources.prober.checks.web.check_services import CheckServices
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, Progress, failed
 
 _EXCERPT_BYTES = 400

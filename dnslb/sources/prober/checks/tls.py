@@ -18,9 +18,16 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header, service_base, tcp_script
 from dnslb.sources.prober.checks.buffered_connection import CLOSE_TIMEOUT_S, CLOSED, Connection
-from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.check_services import CheckServices
 from dnslb.sources.prober.checks.web.client_identity import FailedBeforeCertificate
-from dnslb.sources.prober.checks.web.http import CheckServices, TrustStore
+from dnslb.sources.prober.checks.web.connection_errors import (
+    DISCONNECT_RESULTS,
+    result_of_broken_stream,
+    result_of_connection_error,
+)
+from dnslb.sources.prober.checks.web.request_target import first_target
+from dnslb.sources.prober.checks.web.tls_handshake import handshake
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, Progress
 
 
@@ -37,13 +44,13 @@ class _EncryptedConnection(Connection):
             if data:
                 await self._stream.send_all(data)
         except trio.BrokenResourceError as error:
-            raise CheckFailed(http.result_of_broken_stream(error, self._monitor)) from error
+            raise CheckFailed(result_of_broken_stream(error, self._monitor)) from error
 
     async def _receive(self) -> bytes:
         try:
             return bytes(await self._stream.receive_some())
         except trio.BrokenResourceError as error:
-            raise CheckFailed(http.result_of_broken_stream(error, self._monitor)) from error
+            raise CheckFailed(result_of_broken_stream(error, self._monitor)) from error
 
     async def close_gracefully(self, goodbye: bytes, until: float) -> None:
         """Send ``goodbye``, then close_notify, then FIN. Failures no longer affect the result."""
@@ -89,9 +96,9 @@ async def run(
             # Use a duplicate of the socket, which stays open for `close_gracefully` whatever trio
             # does with the stream.
             with trio.socket.from_stdlib_socket(sock.dup()) as sock_copy:
-                target = http.first_target(monitor)
+                target = first_target(monitor)
                 tcp_stream = trio.SocketStream(sock_copy)
-                stream = await http.handshake(target, tcp_stream, context, services, monitor)
+                stream = await handshake(target, tcp_stream, context, services, monitor)
                 trust_store.record_certificate_expiry(monitor, stream)
                 connection = _EncryptedConnection(sock, stream, monitor)
                 await connection.close_gracefully(await exchange(connection), deadline)
@@ -100,13 +107,13 @@ async def run(
     except CheckFailed as failure:
         result = failure.result
     except OSError as error:
-        return http.result_of_connection_error(error)
+        return result_of_connection_error(error)
     except trio.BrokenResourceError as error:
-        result = http.result_of_broken_stream(error, monitor)
+        result = result_of_broken_stream(error, monitor)
     else:
         # Without a response, a TLS 1.3 client does not learn whether its certificate is accepted.
         if identity is not None and connection.buffer:
             identity.is_accepted = True
         return PASS_RESULT
-    is_hang_up = result == CLOSED or result in http.DISCONNECT_RESULTS
+    is_hang_up = result == CLOSED or result in DISCONNECT_RESULTS
     return identity.classify_hang_up(result) if identity is not None and is_hang_up else result

@@ -17,7 +17,7 @@ from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, inconclusive
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.patience import WAIT_TIMEOUT_S

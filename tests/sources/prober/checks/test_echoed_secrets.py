@@ -17,7 +17,8 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import TrustStore, is_body_mismatch
+from dnslb.sources.prober.checks.web.http import is_body_mismatch
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 VALUE = "Zq7vK2pX9wLm"

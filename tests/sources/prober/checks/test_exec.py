@@ -15,7 +15,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.receiver.codec import parse_monitors
 from dnslb.sources.receiver.reason_text import decode_reason
 from tests.reasons import health_and_message

@@ -28,7 +28,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tls
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
 from dnslb.sources.prober.checks.web import client_identity
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S

@@ -12,7 +12,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.receiver.reason_text import decode_reason
 from tests.sources.prober import endpoints, http_check_paths

@@ -24,8 +24,14 @@ from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
 from dnslb.sources.prober.checks.web.codec import CLOSED, NOT_HTTP_RESULT
-from dnslb.sources.prober.checks.web.http import Pace, TrustStore, unpaced
+from dnslb.sources.prober.checks.web.connection_errors import (
+    CERT_IP_MISMATCH_REASON,
+    SELF_SIGNED_REASON,
+)
+from dnslb.sources.prober.checks.web.request_target import first_target
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.request_pacer import REQUEST_GAP_S
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
@@ -39,8 +45,8 @@ _MARKUP_RE = re.compile(
 _UNAUTHORIZED_REASON = Reason("status", status=401)
 _SERVER_NAME_ADVICE = "set server-name to a name in the certificate"
 _CERTIFICATE_FIXES = {
-    http.SELF_SIGNED_REASON: "set ca to trust it",
-    http.CERT_IP_MISMATCH_REASON: _SERVER_NAME_ADVICE,
+    SELF_SIGNED_REASON: "set ca to trust it",
+    CERT_IP_MISMATCH_REASON: _SERVER_NAME_ADVICE,
     Reason("certificate-name"): _SERVER_NAME_ADVICE,
 }
 
@@ -182,7 +188,7 @@ async def _body_excerpt(
     # Read the body of every response except a redirect that the check would follow.
     status_ranges = (200, 299, 400, 599, *monitor.expect)
     lenient_monitor = replace(monitor, expect=status_ranges, http=replace(options, body="any"))
-    target = http.first_target(monitor)
+    target = first_target(monitor)
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
         for _ in range(http.REQUESTS_MAX):
             await pace()

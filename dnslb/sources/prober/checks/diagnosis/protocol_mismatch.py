@@ -17,8 +17,11 @@ from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import (
     expects_proxy_protocol,
 )
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
 from dnslb.sources.prober.checks.web.codec import CLOSED
-from dnslb.sources.prober.checks.web.http import Pace, TrustStore, unpaced
+from dnslb.sources.prober.checks.web.request_target import first_target
+from dnslb.sources.prober.checks.web.tls_handshake import handshake
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckFailed
 
 # Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
@@ -70,7 +73,7 @@ async def _negotiate_alpn(monitor: Monitor, context: ssl.SSLContext) -> str | No
     with await proxy_header.connect(monitor) as sock:
         try:
             conn = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-            stream = await http.handshake(http.first_target(monitor), conn, context, None, monitor)
+            stream = await handshake(first_target(monitor), conn, context, None, monitor)
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return None
         alpn_protocol: str | None = stream.selected_alpn_protocol()

@@ -15,6 +15,7 @@ from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.proxy_header import V2_LOCAL_HEADER
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckExchange
+from dnslb.sources.prober.checks.web.request_target import first_target
 from dnslb.sources.prober.result import CheckFailed
 
 EXPECTS_PROXY_REASON = Reason("other", cause="proxy-protocol")
@@ -30,7 +31,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
     """
     if monitor.proxy_protocol:
         return False  # The check sends a header already, so a missing one is not the cause.
-    target = http.first_target(monitor)
+    target = first_target(monitor)
     if target.is_https:
         request = _build_client_hello(target.host)
     else:

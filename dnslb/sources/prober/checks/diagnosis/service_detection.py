@@ -14,7 +14,7 @@ from dnslb.sources.prober.checks import proxy_header, tls
 from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.tcp_script import quit_message_for
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 CONNECT_TIMEOUT_S = 3.0

@@ -20,7 +20,7 @@ from dnslb.sources.prober.checks.diagnosis import http_diagnosis
 from dnslb.sources.prober.checks.diagnosis.http_diagnosis import excerpt_of
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import NOT_HTTP_RESULT
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths

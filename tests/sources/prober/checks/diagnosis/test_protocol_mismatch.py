@@ -11,7 +11,7 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS

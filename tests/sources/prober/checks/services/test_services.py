@@ -27,7 +27,7 @@ from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.spoken_protocols import server_key
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from dnslb.sources.receiver.reason_text import decode_reason, encode_reason
 from tests.patience import WAIT_TIMEOUT_S

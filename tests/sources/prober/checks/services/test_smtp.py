@@ -10,7 +10,7 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.services.smtp import UNFINISHED_GREETING_RESULT
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints

@@ -10,7 +10,7 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.checks.web.http import first_target, server_name
+from dnslb.sources.prober.checks.web.request_target import first_target, server_name
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.receiver.reason_text import decode_reason
 from tests.reasons import health_and_message

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
@@ -117,7 +117,9 @@ async def test_certificate_error_with_clock_years_behind_yields_unknown(
     trust_store: TrustStore, now_wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a boot with an empty clock battery, every https endpoint would otherwise be down."""
-    monkeypatch.setattr(http, "wall_s", lambda: now_wall)
+    monkeypatch.setattr(
+        "dnslb.sources.prober.checks.web.connection_errors.wall_s", lambda: now_wall
+    )
     not_before = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=9)
     certificate = TRUSTED_CA.issue_cert("127.0.0.1", not_before=not_before)
     assert (await run_check(trust_store, certificate)).healthy is (None if now_wall == 0 else False)

@@ -11,7 +11,7 @@ from dnslb.model.balancers.auto_checks import NO_SITE, detection_checks, templat
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from tests.sources.prober import endpoints, http_check_paths
 
 OK_STATUS_LINE = b"HTTP/1.1 200 OK\r\n"

@@ -17,7 +17,8 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckResponse
-from dnslb.sources.prober.checks.web.http import TrustStore
+from dnslb.sources.prober.checks.web.request_target import RequestTarget, first_target
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import health_and_message
 from tests.sources.prober import endpoints, http_check_paths
@@ -333,8 +334,8 @@ async def test_confined_credentials_reach_no_other_port(is_confined: bool) -> No
 def test_confined_credentials_follow_a_redirect_to_a_default_port(scheme: str, port: int) -> None:
     monitor = Monitor("http", "192.0.2.1", 8080, http=HttpOptions(confines_credentials=True))
     response = CheckResponse(301, False, f"{scheme}://192.0.2.1/".encode())
-    target = http.evaluate_response(monitor, http.first_target(monitor), response, ())
-    assert isinstance(target, http.RequestTarget)
+    target = http.evaluate_response(monitor, first_target(monitor), response, ())
+    assert isinstance(target, RequestTarget)
     assert target.port == port
 
 

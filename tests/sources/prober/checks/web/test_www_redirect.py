@@ -24,6 +24,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.diagnosis import http_diagnosis
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult, Progress
 from tests.sources.prober import endpoints, http_check_paths
 
@@ -130,7 +131,5 @@ async def test_url_check_gets_advice_for_www_hosted_elsewhere() -> None:
     reason = Reason("certificate-name", leads_to=f"https://{WWW}", redirected_to=f"https://{WWW}/")
     with endpoints.refusing_port() as port:
         monitor = replace(website(port), kind="url")
-        advice = await http_diagnosis.explain(
-            monitor, (), http.TrustStore(), reason, has_passed=False
-        )
+        advice = await http_diagnosis.explain(monitor, (), TrustStore(), reason, has_passed=False)
     assert advice == f"; if https://{WWW} is hosted elsewhere, set expect = [200, 399]"
