@@ -1,4 +1,7 @@
-"""Runs Debian's nginx on loopback, as a single process with a configuration of the test's own."""
+"""Runs Debian's nginx on loopback, as a single process with a configuration of the test's own.
+
+With one process, one signal crashes the server. That also limits it to 512 connections.
+"""
 
 from __future__ import annotations
 

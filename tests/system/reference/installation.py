@@ -1,8 +1,8 @@
 """An installation like a real one, in a network namespace of its own, without any route.
 
 It has three web servers, names with bare addresses, name servers, a resolver, two receivers, and
-one instance of dnslb or a Raft cluster. docs/internals/testing.md lists every setting that differs
-from a default.
+one instance of dnslb or a Raft cluster. Convenient settings hide bugs, so give the reason for any
+setting that differs from a default. The TTL is short because each step waits for it.
 """
 
 from __future__ import annotations
@@ -204,7 +204,7 @@ class ReferenceInstallation:
             "bind-server": PRIMARY,
             "bind-key-file": str(key_file),
             "ttl": self.ttl_s,
-            "notify": {"to": receivers, "failovers": True},
+            "notify": {"to": receivers, "failovers": True},  # The tests read these messages.
             **self._endpoint_tables(),
         }
 
@@ -231,6 +231,7 @@ class ReferenceInstallation:
         for group, names in (("app", self.standby_names), ("shop", self.shared_names)):
             for name in names:
                 endpoints = [group] if self.has_server_names else [*chain(*groups[group].values())]
+                # `dnslb init` writes options-path too.
                 lbs[name] = {"endpoints": endpoints, "options-path": "/"}
         return {"servers": groups, "lb": lbs} if self.has_server_names else {"lb": lbs}
 

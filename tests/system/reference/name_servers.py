@@ -1,4 +1,10 @@
-"""The reference installation's DNS: a primary, a secondary, the parent zone and a resolver."""
+"""The reference installation's DNS: a primary, a secondary, the parent zone and a resolver.
+
+BIND has the settings of its guide, and the negative TTL is an hour. NOTIFY goes only to the
+secondary, because no test server may contact another host. NS records and glue have the addresses'
+TTL, so that a changed delegation takes effect during a test. The zones are unsigned, so Unbound
+does not validate.
+"""
 
 from __future__ import annotations
 

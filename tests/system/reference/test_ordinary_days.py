@@ -3,6 +3,18 @@
 `observer.py` checks the promise to clients all the time, and `views.py` compares all views after
 each step. Each day has its own installation, so that one day's failures are not the next day's
 flapping.
+
+With an IPv4-only and a dual-stack client behind the resolver, the days require the following:
+
+- While a client keeps failing beyond the documented deadline and the TTL, no member is HEALTHY, and
+  an incident is open at the pager. A warning suffices for a pause, for drains and for a moved zone.
+- The one exception is a deleted record: after a drain of a name's last IPv4 address is cleared, the
+  resolver keeps returning no address, without an alert. The warning and the reply must say so.
+- No request fails if a server stops as soon as dnslb allows it, also with overlapping jobs and
+  after a renumbering. Requests in progress may finish.
+- A clean failover does not page, and a clean deploy sends no message.
+- After each step, every member's ``status``, ``servers`` and log, the dashboard's queries in a real
+  Prometheus, and the receiver agree on what is down and what is open.
 """
 
 from __future__ import annotations

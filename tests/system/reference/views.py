@@ -188,7 +188,7 @@ def _worst(severities: set[str]) -> str | None:
 def running_views(site: ReferenceInstallation) -> Iterator[Views]:
     """Run a Prometheus that scrapes every member. The members must log JSON."""
     ports = [member.metrics_port for member in site.members]
-    settings = {"global": {"scrape_interval": "5s"}}
+    settings = {"global": {"scrape_interval": "5s"}}  # Each comparison waits for a scrape.
     with site.netns.inside():
         prometheus = Prometheus(site.directory / "prometheus", ports, None, **settings)
     with closing(prometheus):

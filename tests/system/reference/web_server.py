@@ -81,7 +81,7 @@ class WebServer:
             server {{
                 {" ".join(f"listen {host}:443 ssl;" for host in hosts)}
                 {" ".join(f"listen {host}:8080;" for host in hosts)}
-                ssl_protocols TLSv1.2 TLSv1.3;
+                ssl_protocols TLSv1.2 TLSv1.3;  # nginx 1.22 does not enable TLS 1.3 by itself.
                 ssl_certificate {self._certificate};
                 ssl_certificate_key {self._certificate};
                 if (-f {self.directory}/fails-$percentile) {{ return 502; }}

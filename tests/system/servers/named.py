@@ -2,6 +2,9 @@
 
 A conftest.py imports the fixture `start_named` from here. tests/run installs BIND; without
 BIND, its tests are skipped.
+
+`named` gets one thread, because all programs share a few cores. Recursion, DNSSEC validation, empty
+zones and NOTIFY are off, because no test server may contact another host.
 """
 
 from __future__ import annotations
