@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from pathlib import Path
-from string import Template
+from typing import Any
 
 import pytest
 
@@ -35,26 +35,33 @@ addresses stay in DNS as a last resort. Last check of 192.0.2.1: connection refu
     → next: dnslbctl why www.example.org
 ```
 
-This alert's title is "[outage](#outage)". Search this reference for your alert's title, such as
-"unstable leadership", or for its kind, such as `raft-slow`.
+Search this page for your alert's title, here "[outage](#outage)", or for its kind, such as
+`raft-slow`. Each kind is followed by the severities that it can have. "Per member" marks an alert
+that is about [one member of a cluster](../operations/alerting.md#in-a-cluster).
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
-[info alerts](#info-alerts). If one alert causes others, you get one notification for all of them.
-Fix the cause first. For a name that a team has declared but that has never been in service, alerts
-are warnings at most.
+[info alerts](#info-alerts). For a name that a team has declared but that has never been in service,
+alerts are warnings at most.
 
-In the commands below, `FILE` is dnslb's configuration, `NAME` is a load balancer, and `SERVER` is
-an authoritative name server of the zone.
+These steps apply to every alert:
+
+- If one alert causes others, you get one notification for all of them. Fix the cause first.
+- `dnslbctl why NAME` shows a name's checks and votes, and its published and desired records.
+  `dig +norecurse NAME @SERVER` shows what clients get.
+- If dnslb cannot fail over and clients cannot wait,
+  [fix DNS manually](../operations/troubleshooting.md#fix-dns-manually).
+
+In the commands, `FILE` is dnslb's configuration, `NAME` is a load balancer, and `SERVER` is an
+authoritative name server of the zone.
 """
 NOTICES_HEADER = """## Info alerts
 
 These appear in `dnslbctl status`, and send no notification.
-
-| title | kind | meaning | what to do |
-|---|---|---|---|"""
-MEMBER_LINE = "- **About:** [one member](../operations/alerting.md#in-a-cluster)\n"
+"""
+Table = dict[str, Any]
 RUNBOOKS_BY_SECTION = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
-SHARED_SENTENCES = RUNBOOKS_BY_SECTION.pop("shared")
+RUNBOOKS = [item for section in RUNBOOKS_BY_SECTION.values() for item in section.items()]
+TEXT_KEYS = {"impact", "confirm", "then"}
 NOTICES = sorted(kind for kind in Kind if kind.entry.severities == ("info",))
 CRITICAL_KINDS = [kind for kind in Kind if "critical" in kind.entry.severities]
 # These are raised under a name that is put together from the kind of a held change or override.
@@ -68,39 +75,80 @@ def render_title(kind: Kind) -> str:
     return text[0].upper() + text[1:]
 
 
-def render_critical_index() -> str:
-    lines = ["## Critical alerts by title", ""]
-    links = [f"- [{alert_title(kind, 'critical')}](#{kind}) (`{kind}`)" for kind in CRITICAL_KINDS]
-    return "\n".join([*lines, *sorted(links, key=str.lower), ""])
+def render_tags(kind: Kind) -> str:
+    severities = ", ".join(kind.entry.severities)
+    return f"{severities}; per member" if kind.entry.owner == "member" else severities
 
 
-def render_runbook(kind: Kind, runbook: dict[str, str]) -> str:
-    """Return the kind's section, with the anchor that notifications and alerting rules link to."""
-    entry = kind.entry
-    text = {key: Template(value).substitute(SHARED_SENTENCES) for key, value in runbook.items()}
-    action = " ".join(filter(None, (entry.action, text.get("then"))))
-    effect_line = f"- **Effect on clients:** {text['impact']}\n" if "impact" in text else ""
-    return (
-        f'### <a id="{kind}"></a>{render_title(kind)}: `{kind}`\n\n'
-        f"{entry.meaning}\n\n"
-        f"- **Severity:** {', '.join(entry.severities)}\n"
-        f"{MEMBER_LINE if entry.owner == 'member' else ''}"
-        f"{effect_line}"
-        f"- **Confirm:** {text['confirm']}\n"
-        f"- **What to do:** {action}\n"
-    )
+def render_anchor(kind: Kind) -> str:
+    """Return the anchor that notifications and alerting rules link to."""
+    return f'<a id="{kind}"></a>'
+
+
+def join_sentences(*sentences: str | None) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def tables_by_kind(name: str, runbook: Table) -> dict[Kind, Table]:
+    """Return the kinds that a runbook covers, each with the text that applies only to it."""
+    if name in set(Kind):
+        return {Kind(name): runbook}
+    return {Kind(key): table for key, table in runbook.items() if key not in TEXT_KEYS}
+
+
+def render_steps(runbook: Table, action: str) -> list[str]:
+    """Return the labelled paragraphs that end a runbook."""
+    texts = {
+        "Impact": runbook.get("impact"),
+        "Diagnosis": runbook.get("confirm"),
+        "Mitigation": join_sentences(action, runbook.get("then")),
+    }
+    return [f"**{label}:** {text}\n" for label, text in texts.items() if text]
+
+
+def render_own_runbook(kind: Kind, runbook: Table) -> str:
+    heading = f"### {render_anchor(kind)}{render_title(kind)}: `{kind}` ({render_tags(kind)})\n"
+    steps = render_steps(runbook, kind.entry.action)
+    return "\n".join([heading, f"{kind.entry.meaning}\n", *steps])
+
+
+def render_shared_runbook(title: str, runbook: Table) -> str:
+    """Return a list of the kinds, and then the steps that they have in common.
+
+    All anchors are in the heading, so that a link never skips the start of the runbook.
+    """
+    tables = tables_by_kind(title, runbook)
+    actions = {kind.entry.action for kind in tables}
+    common_action = actions.pop() if len(actions) == 1 else ""
+    items = ""
+    for kind, table in tables.items():
+        own_action = "" if common_action else kind.entry.action
+        text = join_sentences(
+            kind.entry.meaning,
+            table.get("impact"),
+            table.get("confirm"),
+            own_action,
+            table.get("then"),
+        )
+        items += f"- **{render_title(kind)}:** `{kind}` ({render_tags(kind)}). {text}\n"
+    heading = f"### {''.join(map(render_anchor, tables))}{title}\n"
+    return "\n".join([heading, items, *render_steps(runbook, common_action)])
 
 
 def render_notice(kind: Kind) -> str:
-    title_cell = f'<a id="{kind}"></a>{render_title(kind)}'
-    return f"| {title_cell} | `{kind}` | {kind.entry.meaning} | {kind.entry.action} |"
+    label = f"{render_anchor(kind)}**{render_title(kind)}:** `{kind}`"
+    return f"- {label}. {kind.entry.meaning} {kind.entry.action}"
 
 
 def render_reference_page() -> str:
-    parts = [PAGE_HEADER, render_critical_index()]
+    parts = [PAGE_HEADER]
     for section, runbooks in RUNBOOKS_BY_SECTION.items():
         parts.append(f"## {section}\n")
-        parts += [render_runbook(Kind(name), runbook) for name, runbook in runbooks.items()]
+        for name, runbook in runbooks.items():
+            if name in set(Kind):
+                parts.append(render_own_runbook(Kind(name), runbook))
+            else:
+                parts.append(render_shared_runbook(name, runbook))
     return "\n".join([*parts, NOTICES_HEADER, *map(render_notice, NOTICES), ""])
 
 
@@ -113,7 +161,8 @@ def test_every_kind_has_exactly_one_anchor():
 
 
 def test_no_section_heading_takes_the_anchor_of_a_kind():
-    assert page_anchors("\n".join(f"## {name}" for name in RUNBOOKS_BY_SECTION)).isdisjoint(Kind)
+    titles = [*RUNBOOKS_BY_SECTION, *(name for name, _ in RUNBOOKS if name not in set(Kind))]
+    assert page_anchors("\n".join(f"## {title}" for title in titles)).isdisjoint(Kind)
 
 
 def test_every_title_in_a_notification_is_on_the_page():
@@ -123,15 +172,20 @@ def test_every_title_in_a_notification_is_on_the_page():
 
 
 def test_every_notified_kind_has_one_runbook():
-    runbooks = [item for section in RUNBOOKS_BY_SECTION.values() for item in section.items()]
-    assert sorted(name for name, _ in runbooks) == sorted(set(Kind) - set(NOTICES))
-    assert {key for _, runbook in runbooks for key in runbook} == {"impact", "confirm", "then"}
+    tables = [item for runbook in RUNBOOKS for item in tables_by_kind(*runbook).items()]
+    assert sorted(kind for kind, _ in tables) == sorted(set(Kind) - set(NOTICES))
+    assert {key for _, table in tables for key in table} == TEXT_KEYS
     assert [kind for kind in Kind if not kind.entry.action] == []
 
 
 def test_every_critical_kind_states_its_effect_on_clients():
-    runbooks = dict(item for section in RUNBOOKS_BY_SECTION.values() for item in section.items())
-    assert [kind for kind in CRITICAL_KINDS if "impact" not in runbooks[kind]] == []
+    kinds_with_impact = {
+        kind
+        for name, runbook in RUNBOOKS
+        for kind, table in tables_by_kind(name, runbook).items()
+        if "impact" in runbook or "impact" in table
+    }
+    assert [kind for kind in CRITICAL_KINDS if kind not in kinds_with_impact] == []
 
 
 def documented_commands(program: str) -> list[str]:
