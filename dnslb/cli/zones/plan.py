@@ -326,11 +326,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         await _wait_ready(instance)
         with trio.move_on_after(OBSERVE_TIMEOUT_S) as timeout:
             await instance.parts.discovery.wait_for_sources()
-            await wait_until_observed(instance, timeout)
-            # Wait for the health states to settle, which takes longer on a busy machine.
-            with trio.move_on_after(SETTLE_TIMEOUT_S):
-                await instance.status.wait_value(is_settled)
-            refusals = await _find_write_refusals(instance)
+            refusals = await observe(instance, timeout)
         status = instance.status.value
         instance.stop()
     if status.gate is not None:
@@ -351,6 +347,19 @@ def _delay_findings(settings: Settings, status: Status) -> Iterator[ProviderFind
                 lb.policy, adds=bool(after - before), removes=bool(before - after)
             ):
                 yield ProviderFinding("info", lb.name, note)
+
+
+async def observe(instance: Instance, scope: trio.CancelScope) -> list[ProviderFinding]:
+    """Wait until the status is a complete plan, and return the writes that would be refused."""
+    while True:
+        await wait_until_observed(instance, scope)
+        # Wait for the health states to settle, which takes longer on a busy machine.
+        with trio.move_on_after(SETTLE_TIMEOUT_S):
+            await instance.status.wait_value(is_settled)
+        refusals = await _find_write_refusals(instance)
+        # Auto-detection or discovery may have added checks meanwhile, which need results too.
+        if _is_fully_observed(instance.parts.settings.current, instance.status.value):
+            return refusals
 
 
 async def wait_until_observed(instance: Instance, scope: trio.CancelScope) -> None:

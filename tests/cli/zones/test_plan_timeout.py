@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.cli.zones.plan import OBSERVE_TIMEOUT_S, wait_until_observed
+from dnslb.cli.zones.plan import OBSERVE_TIMEOUT_S, SETTLE_TIMEOUT_S, observe, wait_until_observed
 from dnslb.net.watchable import Watchable
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.many_names import NAME_COUNT, many_names_sim
@@ -59,3 +59,29 @@ async def test_plan_of_many_names_waits_for_a_slow_provider(nursery, autojump_cl
 
     views = instance.status.value.loadbalancers.values()
     assert sum(view.published is not None for view in views) == NAME_COUNT
+
+
+async def test_plan_waits_for_checks_that_are_added_after_the_first_results(
+    nursery, autojump_clock
+):
+    """Auto-detection adds the OPTIONS checks, and thousands of those take minutes."""
+    sim = ControllerSim(settings(make_balancer(NAME, "192.0.2.1"))).start()
+    sim.vote_all("up")
+    complete = replace(sim.status, zones={})
+    view = replace(complete.loadbalancers[NAME], lacks_website_results=True)
+    parts = SimpleNamespace(settings=SimpleNamespace(current=sim.settings))
+    unsettled = replace(complete.loadbalancers[NAME], rule="unknown")
+    status = Watchable(replace(complete, loadbalancers={NAME: unsettled}))
+    instance = SimpleNamespace(status=status, parts=parts, config=None)
+
+    async def add_a_slow_check():
+        await trio.sleep(1)
+        instance.status.set(replace(complete, loadbalancers={NAME: view}))
+        await trio.sleep(2 * SETTLE_TIMEOUT_S)
+        instance.status.set(complete)
+
+    nursery.start_soon(add_a_slow_check)
+    with trio.fail_after(OBSERVE_TIMEOUT_S) as timeout:
+        await observe(instance, timeout)
+
+    assert instance.status.value is complete
