@@ -7,6 +7,14 @@ so every member, and a new process, arrives at the same choice.
 A primary that has lost is *superseded*: it lacks its successor's writes, so it stays out of DNS
 even if that one fails. This ends when it is seen as a replica, reports a new promotion, or is
 forced up. The leader stores the superseded addresses, and each evaluation starts from those.
+
+Each passing check reports the server's ``run_id``, and the replication offset at which that process
+was promoted. Without a promotion, the published primaries stay, or else the first is chosen. No
+primary is added while a published server has never had a result. A failed primary that a later
+promotion replaces is superseded too.
+
+Only ``when-all-down = "all"`` publishes a superseded address. These addresses are stored with the
+record, so a restart forgets them while ``when-all-down = "none"`` has deleted that.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Many hosts have no IPv6. Such an address would stay in DNS for ever with unknown health, and most
 clients prefer it. It therefore leaves DNS when its server's IPv4 addresses are unhealthy. It
 returns with them only if it has been in DNS before, since nothing else shows that it works.
+
+An up vote keeps it from leaving, and a down vote keeps it from returning. dnslb stores these
+addresses until their own checks have a majority.
 """
 
 from __future__ import annotations
