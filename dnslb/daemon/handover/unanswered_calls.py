@@ -2,6 +2,9 @@
 
 A firewall or proxy can pass reads and drop writes. No member may write without the lease, so the
 only way to learn whether another one can is to hand over to it.
+
+A write that was hanging when the lease lapsed counts as a call without a response. So does a slow
+write or marker claim with an unknown outcome, such as an HTTP 500.
 """
 
 from __future__ import annotations

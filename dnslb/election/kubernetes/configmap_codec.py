@@ -6,6 +6,9 @@
     additions.json  the rest of a state in an earlier format; only read, and removed by a write
 
 Corrupt data raises an error that names recovery commands. It is never read as an empty state.
+
+If the compressed state is still too large, it is stored without the flap history, and then without
+the timers of alerts. Overrides are never left out.
 """
 
 from __future__ import annotations
