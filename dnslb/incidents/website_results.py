@@ -3,6 +3,9 @@
 A website that is up may have passed a second or an hour ago, so the agents report their passes
 during an outage. Go agents cannot. If no agent that can agrees with the majority, a check is
 assumed to pass once per interval for as long as it is up.
+
+As evidence that most websites fail, an address is then assumed to get at least one check per
+second, and each that has found no failure counts as a pass.
 """
 
 from __future__ import annotations
