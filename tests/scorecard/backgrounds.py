@@ -1,6 +1,17 @@
 """What is already wrong, and has been notified, when an event begins.
 
 Events hit the first server and the first name, so a background takes the last of each.
+
+A real installation always has something broken. A background begins minutes before the event, so
+dnslb has already reacted to it. The judge looks only at what the event adds:
+
+- Clients are compared with the records that the background left in DNS. A website that is down
+  anyway is not judged, and a drained server does not count as one that works. A paused name need
+  not fail over, but may page.
+- A notification counts only if a pager would ring for it: it has a new ``id`` or another severity,
+  or ``worsened`` has become true.
+- Each incident that rang must resolve, and DNS and the status must return to their earlier state,
+  while the background stays broken.
 """
 
 from __future__ import annotations

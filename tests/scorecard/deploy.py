@@ -1,4 +1,9 @@
-"""Runs the manual's deploy loop with the real ``dnslbctl``, and then undoes what it left."""
+"""Runs the manual's deploy loop with the real ``dnslbctl``, and then undoes what it left.
+
+Each server returns 502 for 15 s while its application restarts. The broken release also breaks the
+website whose name sorts last. The ``no-wait`` events run ``clear`` without ``--wait`` and
+``--timeout``. Two minutes after the loop has ended, the operator rolls a broken release back.
+"""
 
 from __future__ import annotations
 

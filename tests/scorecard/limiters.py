@@ -2,6 +2,9 @@
 
 A limiter counts the HTTP requests of one source address to one address of a server, across all
 names. Requests must arrive in the order of their times.
+
+Port checks do not count, and clients are not limited. The limiter is active from dnslb's first
+start, which is judged too. The event ``calm`` shows what that start or a restart alone provokes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""What dnslb has just been through when an event begins. By default, it has settled."""
+"""What dnslb has just been through when an event begins. By default, it has settled.
+
+With many names, dnslb needs minutes to check every website once. A moment puts the event into that
+time. The records already exist, and list all servers. ``--seed`` does not change these distances.
+"""
 
 from __future__ import annotations
 
