@@ -4,6 +4,8 @@ A new provider implements `DnsService` and `ServiceSession`; this module does th
 cannot check the ownership marker atomically with a write, so the zone is read immediately before
 and after each write. A concurrent write is therefore detected but not prevented, and the ``fenced``
 capability is False (`leadership.md` 2.4).
+
+If two instances both find no marker and write one, both see that when they read back.
 """
 
 from __future__ import annotations

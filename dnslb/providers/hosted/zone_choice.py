@@ -2,6 +2,22 @@
 
 The longest match is not always right: an account can have a private zone, or a leftover public one
 that no parent delegates to, beside the zone that clients query.
+
+At Route 53, dnslb uses the first of these:
+
+1. the longest match in ``route53-zones``
+2. the zone in which it already manages the name
+3. the only zone that has address, CNAME or alias records at the name
+4. the only zone in which those records have one of the name's configured addresses or targets
+5. if several private or delegated zones have such records, none: the name raises ``zone-error``
+   until ``route53-zones`` decides
+6. the longest match that is not an undelegated public zone
+
+A public zone is undelegated if the account has a public parent zone without NS records for it. A
+parent never keeps a name that it delegates.
+
+At Cloudflare, dnslb uses the longest active zone, unless an inactive subzone is where it already
+manages the name, or alone has its records.
 """
 
 from __future__ import annotations

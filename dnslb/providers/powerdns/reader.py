@@ -6,6 +6,9 @@ PowerDNS fails a request if any record in the response is malformed. Requesting 
 Before PowerDNS 5.0, such requests omit disabled records, which a later write to the RRset would
 then delete. So older servers are read name by name only if the whole zone cannot be read, and the
 search API then supplies the disabled records.
+
+The backend must support that search. Any malformed record at a managed name then blocks that name.
+From 5.0, a zone is read as a whole only for more than 16 names, or for a possible wildcard.
 """
 
 from __future__ import annotations
