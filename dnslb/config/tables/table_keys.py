@@ -153,12 +153,14 @@ class CheckKeys:
         "interval",
         duration(0.1, 3600),
         "interval between health checks; without it, longer if the server has many HTTP checks",
+        "`1`; `10` for the website check of a bare address",
         cname=Cname.APPLIES,
     )
     timeout_s = LbKey(
         "timeout",
         duration(0.01, 60),
         "timeout of one check; without it, `smtp` waits 10 s for the greeting",
+        "`1`; `10` for the website check of a bare address",
         cname=Cname.APPLIES,
     )
     rise = LbKey(
@@ -221,6 +223,7 @@ class HttpCheckKeys:
         "expect",
         list_of(integer(100, 599)),
         "the healthy HTTP status codes, as one or more pairs of lowest and highest",
+        "`[200, 299]`; a bare address accepts 401, and some other 4xx codes",
         cname=Cname.APPLIES,
     )
 
