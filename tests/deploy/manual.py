@@ -1,4 +1,4 @@
-"""Helpers for tests of the manual: its anchors, and that an installation includes it."""
+"""Helpers for tests of the manual: its anchors and metrics, and that an installation has it."""
 
 from __future__ import annotations
 
@@ -32,3 +32,10 @@ def page_anchors(text: str) -> set[str]:
     headings = re.findall(r"(?m)^#+ (.+)$", prose)
     anchors = {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
     return anchors | set(re.findall(r'<a id="(.+?)">', prose))
+
+
+def documented_metrics() -> dict[str, tuple[str, list[str]]]:
+    """Return the type and the labels of each metric in the reference."""
+    page = (ROOT / "docs/reference/metrics.md").read_text()
+    entries = re.findall(r"`(\w+)` \((gauge|counter|histogram)([^)]*)\)", page)
+    return {name: (kind, re.findall(r"`(\w+)`", labels)) for name, kind, labels in entries}

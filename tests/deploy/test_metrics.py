@@ -17,7 +17,7 @@ import yaml
 
 from dnslb.api.alert_kinds import Kind
 from dnslbctl.cli import COMMANDS
-from tests.deploy.manual import page_anchors
+from tests.deploy.manual import documented_metrics, page_anchors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.repository import ROOT
@@ -29,7 +29,6 @@ PROMETHEUS_DIR = ROOT / "docs/deploy/prometheus"
 RULES_FILE = PROMETHEUS_DIR / "dnslb.rules.yml"
 UNIT_TESTS_FILE = PROMETHEUS_DIR / "dnslb.rules.test.yml"
 DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
-REFERENCE_PAGE = ROOT / "docs/reference/metrics.md"
 # What Prometheus and the exposition format add by themselves.
 TARGET_LABELS = frozenset({"job", "instance"})
 LABELS_BY_SUFFIX = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
@@ -92,16 +91,12 @@ def iter_promql_queries() -> Iterator[NamedQuery]:
 def documented_labels_by_metric() -> dict[str, set[str]]:
     """Return each metric's labels from the reference, whose table matches the program's."""
     labels_by_metric: dict[str, set[str]] = {}
-    for line in REFERENCE_PAGE.read_text().splitlines():
-        cells = [cell.strip() for cell in line.strip("|").split("|")]
-        if len(cells) == 4 and cells[0].startswith("`"):
-            labels = {label.strip(" `") for label in cells[2].split(",")} - {""}
-            name = cells[0].strip("`")
-            if cells[1] == "histogram":
-                for suffix, extra_labels in LABELS_BY_SUFFIX.items():
-                    labels_by_metric[name + suffix] = labels | extra_labels
-            else:
-                labels_by_metric[name] = labels
+    for name, (metric_type, labels) in documented_metrics().items():
+        if metric_type == "histogram":
+            for suffix, extra_labels in LABELS_BY_SUFFIX.items():
+                labels_by_metric[name + suffix] = {*labels, *extra_labels}
+        else:
+            labels_by_metric[name] = set(labels)
     return labels_by_metric
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -25,6 +24,7 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Status, ZoneView
 from tests.control.metrics.samples import BUILD_INFO, parse_samples
+from tests.deploy.manual import documented_metrics
 from tests.doubles.operations import (
     NOW,
     NOW_WALL,
@@ -329,15 +329,9 @@ def test_controller_counters_are_grouped_and_summed_by_label() -> None:
 
 
 def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
-    reference_text = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
-    documented_metrics = {}
-    for line in reference_text.splitlines():
-        cells = [cell.strip() for cell in line.strip("|").split("|")]
-        if len(cells) == 4 and cells[0].startswith("`"):
-            documented_metrics[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))
     exported_metrics = {}
     for family in collect_metrics(STATUS, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW):
         metric_type = "histogram" if isinstance(family, Histogram) else family.kind
         labels = () if isinstance(family, Histogram) else family.label_names
-        exported_metrics[family.name] = (metric_type, ", ".join(labels))
-    assert documented_metrics == exported_metrics
+        exported_metrics[family.name] = (metric_type, list(labels))
+    assert documented_metrics() == exported_metrics
