@@ -112,6 +112,7 @@ def test_manifest_binds_its_role() -> None:
 @pytest.fixture
 def clusters(daemon_harness: DaemonHarness) -> Iterator[list[KubeNamespace]]:
     """The namespace shop in fra and ams, with the guide's access and its Ingress."""
+    (daemon_harness.directory / "docs").symlink_to(ROOT / "docs")
     with ExitStack() as stack:
         namespaces = []
         for site in ("fra", "ams"):
