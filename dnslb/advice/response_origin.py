@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.api.text import plural
-from dnslb.model.balancers.auto_checks import accepts_redirect, is_options_check, is_website_check
+from dnslb.model.balancers.auto_checks import is_options_check, is_website_check
 from dnslb.model.checks.check_secrets import CACHE_BUSTER
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
@@ -30,15 +30,6 @@ def describe_origin(origin: OriginNote, urls_text: str, status: int = 0) -> str:
     cache.
     """
     return f"the {f'{status} ' if status else ''}response of {urls_text} {_ORIGIN_TEXTS[origin]}"
-
-
-def redirect_advice(origin: OriginNote, monitors: Iterable[Monitor]) -> str:
-    """Return the clause to add to `describe_origin` if a check stops at a redirect; else ""."""
-    if origin != "proxy" or not any(map(accepts_redirect, monitors)):
-        return ""
-    return (
-        "; if a name redirects to www on the same servers, run dnslbctl learn NAME to follow that"
-    )
 
 
 def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:

@@ -9,7 +9,8 @@
 
 The last two wait as long as the weaker check had lasted, so that a maintenance page does not become
 the expected response. The evidence is the agents' votes, and the notices of their passing checks
-(`dnslb.sources.prober.scheduling.notices`), so none of this costs a request of its own.
+(`dnslb.sources.prober.scheduling.notices`), so none of this costs a request of its own. A page
+behind an accepted redirect counts too (`dnslb.sources.prober.scheduling.redirect_trials`).
 """
 
 from __future__ import annotations

@@ -8,7 +8,6 @@ from dnslb.advice.response_origin import (
     describe_check_url,
     describe_origin,
     origin_advice,
-    redirect_advice,
 )
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
@@ -103,7 +102,7 @@ class ResponseOriginAlerter:
                 self._alerts.clear(alert_kind)
                 continue
             urls_text = join_limited(list(dict.fromkeys(map(describe_check_url, monitors))), 3)
-            text = describe_origin(note, urls_text) + redirect_advice(note, monitors)
+            text = describe_origin(note, urls_text)
             if is_continued:
                 text = (
                     "a health check changed from the application's response to a static file, "

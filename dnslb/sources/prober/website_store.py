@@ -2,8 +2,8 @@
 
 ``STATE-DIR/working-websites.json`` has whether it works while its shared server does. Only then
 does it return with that server, whose own health is there too; see `scheduling.sample`. It also has
-what `scheduling.options_requests` has learned. The values are stored by URL, so they carry over
-from the detection to the detected check.
+what `scheduling.options_requests` and `scheduling.redirect_trials` have learned. The values are
+stored by URL, so they carry over from the detection to the detected check.
 """
 
 from __future__ import annotations

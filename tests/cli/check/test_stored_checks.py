@@ -102,14 +102,13 @@ async def test_failure_behind_a_redirect_is_shown_without_advice_to_learn(run):
     assert [failure.sentence for failure in summary.failures] == [sentence] * 2
 
 
-async def test_stored_check_that_stops_at_the_redirect_gets_a_warning_once_www_is_served(run):
+async def test_failure_behind_an_accepted_redirect_counts_once_another_server_has_www(run):
     stored = HTTPS._replace(leads_to=WWW)
     elsewhere = await run(WWW_FAILS, REFUSED, stored)
     assert (elsewhere.n_up, elsewhere.notices) == (2, ())
     served = await run(PASS_RESULT, REFUSED, stored, https_by_host={"127.0.0.1": WWW_FAILS})
     assert [failure.endpoint for failure in served.failures] == ["127.0.0.1"]
-    [warning] = served.notices
-    assert warning.sentence.endswith(f"run dnslbctl learn {NAME}")
+    assert served.notices == ()
 
 
 async def fetch(config, monkeypatch, tmp_path, respond):

@@ -78,6 +78,14 @@ def test_page_is_required_once_it_has_lasted_as_long_as_the_404(lasted_s, wait_s
     assert sim.dns(WWW) == (B,)
 
 
+def test_page_behind_an_accepted_redirect_becomes_required():
+    accepts_redirect = HTTPS._replace(leads_to="https://example.org")
+    sim = start(StoredAutoCheck(accepts_redirect, (A, B), detected_wall=start().now.wall))
+    assert respond(sim, only_https("200"), only_https("301"), 60) == accepts_redirect
+    assert respond(sim, only_https("200"), seconds=50) == accepts_redirect
+    assert respond(sim, only_https("200"), seconds=20) == HTTPS
+
+
 def test_maintenance_pages_do_not_add_up():
     sim = start()
     respond(sim, only_https("404"), seconds=100)

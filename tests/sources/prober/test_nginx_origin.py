@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -17,7 +18,10 @@ from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.cli.check.http_diagnosis import fetch_accepted_response
 from dnslb.model.balancers.auto_checks import (
     OK_RANGES,
+    AutoCheck,
     detection_result,
+    expand_check,
+    template_endpoint,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -35,7 +39,7 @@ from dnslb.sources.prober.request_pacer import RequestPacer
 from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
-PORT_NAMES = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
+PORT_NAMES = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls", "apex")
 CONFIG = """
 proxy_cache_path cache keys_zone=pages:1m;
 limit_req_zone $binary_remote_addr zone=slow:1m rate=1r/m;
@@ -76,6 +80,11 @@ server {{
   location /too-many {{ return 429; }}
   location /broken {{ limit_req zone=fast; limit_req_status 429; proxy_pass http://unix:gone; }}
 }}
+server {{
+  listen 127.0.0.1:{apex} ssl; ssl_certificate apex.pem; ssl_certificate_key apex.pem;
+  if ($host = example.org) {{ return 301 https://www.example.org:{apex}/; }}
+  location / {{ proxy_pass http://127.0.0.1:{app}/www; }}
+}}
 server {{ listen 127.0.0.1:{proxied} proxy_protocol; }}
 server {{ listen 127.0.0.1:{proxied_tls} ssl proxy_protocol; }}
 """
@@ -106,6 +115,12 @@ def nginx_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
     (directory / "chain.pem").write_bytes(
         b"".join(pem.bytes() for pem in leaf_cert.cert_chain_pems)
     )
+    apex_cert = root_ca.issue_cert(
+        "example.org",
+        "www.example.org",
+        not_after=datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=5),
+    )
+    apex_cert.private_key_and_cert_chain_pem.write_to_path(directory / "apex.pem")
     (directory / "index.html").write_text("static")
     (directory / "down").mkdir()
     with running_nginx(directory, CONFIG.format(**ports_by_name)):
@@ -193,6 +208,22 @@ async def test_options_gets_past_a_redirect_and_a_cache_that_replace_a_placehold
         (nginx_site.directory / "down/front").unlink()
         await reports.wait_for(lambda report: report.votes[0] == UP)
     assert not (await check_endpoints_once(balancers_for(monitor))).origin_findings
+
+
+@pytest.mark.slow
+async def test_check_that_accepts_a_redirect_follows_it_to_a_www_on_the_same_server(nginx_site):
+    url = nginx_site.monitor("apex", protocol="https")
+    server = template_endpoint("example.org", url.host, http=url.http, interval_s=0.1)
+    page = expand_check(server, AutoCheck("https", 443, leads_to="https://www.example.org"))[0]
+    monitor = replace(page.monitor, port=url.port, usual_statuses=())
+    async with running_prober(monitor) as (_, reports):
+        report = await reports.wait_for(lambda report: str(report.reasons.get(0)) == "HTTP 200")
+        assert list(report.cert_expiries) == [0]
+        (nginx_site.directory / "down/www").touch()
+        report = await reports.wait_for(lambda report: report.votes[0] == DOWN)
+        assert str(report.reasons[0]).endswith(f"//www.example.org:{url.port}/: HTTP 503")
+        (nginx_site.directory / "down/www").unlink()
+        await reports.wait_for(lambda report: report.votes[0] == UP)
 
 
 async def test_page_that_turns_into_a_file_is_reported(nginx_site: NginxSite) -> None:

@@ -117,8 +117,12 @@ class Address:
         if probe.vote.state not in FAILING_STATES:
             probe.was_prompted = probe in self._prompted
         sample = self._sample_by_probe.get(probe)
-        method = self.methods.choose(probe, sample, now, is_routine=self._is_routine(probe, now))
+        is_routine = self._is_routine(probe, now)
+        method = self.methods.choose(probe, sample, now, is_routine=is_routine)
         probe.sends_options = method == "OPTIONS"
+        probe.follows_redirect = method == "GET" and self.methods.choose_following(
+            probe, sample, now, is_routine=is_routine
+        )
         for lane in self._lanes:
             lane.pop(probe, None)
         if sample:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from dnslb.model.balancers.auto_checks import (
     FULL_RATE_NAMES_MAX,
+    accepts_redirect,
     is_options_check,
     is_paced_url,
     is_port_check,
@@ -27,6 +28,7 @@ from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.address import Address
 from dnslb.sources.prober.scheduling.options_requests import WebsiteOptions, may_use_options
 from dnslb.sources.prober.scheduling.probe import EARLY_TIMER_MARGIN_S, NEVER, Probe
+from dnslb.sources.prober.scheduling.redirect_trials import RedirectTrials
 from dnslb.sources.prober.scheduling.sample import Sample
 from dnslb.sources.prober.scheduling.turn_costs import size_budget
 from dnslb.sources.prober.scheduling.websites import Website, WebsiteMemory, server_key, website_key
@@ -63,7 +65,8 @@ class Addresses:
         websites = [probe for probe in probes if self._needs_turns(probe)]
         for probe in probes:
             if not self._needs_turns(probe):
-                probe.website = probe.options = None  # A reload can change the kind of a check.
+                # A reload can change the kind of a check.
+                probe.website = probe.options = probe.redirect = None
         self._ports = dict(group_by((p for p in probes if is_port_check(p.monitor)), _host_port))
         old_addresses, self.by_host = self.by_host, {}
         old_websites, self._websites_by_key = self._websites_by_key, {}
@@ -79,6 +82,10 @@ class Addresses:
                 probe.website = website or Website(key, address.budget, self._memory)
                 probe.website.detected_statuses = probe.monitor.usual_statuses
                 self._websites_by_key[key] = probe.website
+                if not accepts_redirect(probe.monitor):
+                    probe.redirect = None
+                elif probe.redirect is None:
+                    probe.redirect = RedirectTrials.of(probe.monitor, self._memory.working)
             self._assign_options(host_probes)
             address.set_samples(self._assign_samples(address, host_probes, old_samples), now)
         self._busy = dict.fromkeys(self.by_host.values())
@@ -174,6 +181,10 @@ class Addresses:
         self, probe: Probe, result: CheckResult, now: float, *, was_connected: bool
     ) -> CheckResult | None:
         """Return what a result means for its probe; None if another check has to show that."""
+        if probe.follows_redirect:
+            if probe.redirect is None:
+                return None
+            return self.by_host[probe.monitor.host].methods.interpret_following(probe, result, now)
         if probe.options is None:
             # A reload may have added ``options-path`` while OPTIONS was in flight.
             return None if probe.sends_options else result

@@ -1,12 +1,14 @@
-"""Chooses between GET and OPTIONS for the website checks of one address, and reads the result.
+"""Chooses the request of each website check of one address, and reads the result.
 
-`options_requests.py` says when OPTIONS counts.
+`options_requests.py` says when OPTIONS counts in place of GET, and `redirect_trials.py` when the
+response behind an accepted redirect does. Their trials share one limit on refusals.
 """
 
 from __future__ import annotations
 
 from http import HTTPStatus
 
+from dnslb.model.balancers.auto_checks import is_application_failure
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.limiter_rules import BAN_STATUSES
 from dnslb.sources.prober.result import CheckResult
@@ -17,6 +19,11 @@ from dnslb.sources.prober.scheduling.options_requests import (
     classify,
 )
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
+from dnslb.sources.prober.scheduling.redirect_trials import (
+    has_met_redirect,
+    is_page_of_other_host,
+    is_redirect_status,
+)
 from dnslb.sources.prober.scheduling.sample import Sample
 
 _FAILURE_DETAIL = " for OPTIONS /"
@@ -28,7 +35,7 @@ class MethodChoice:
     def __init__(self) -> None:
         self._was_last_options = False
         self._next_trial_at = -NEVER
-        # When a website that had passed OPTIONS has refused it, the others may do so too.
+        # When a website that had passed a trial has refused that request, the others may do so too.
         self._paused_until = -NEVER
 
     def choose(
@@ -71,7 +78,7 @@ class MethodChoice:
             return result
         if not was_connected or result.reason.kind.startswith("certificate"):
             return result
-        if _may_be_ban(probe, options, result, now):
+        if options.is_failing and _may_be_ban(probe, result, now):
             return CheckResult(False, Reason("status", status=result.http_status))
         return self._interpret_answer(probe, options, result, now)
 
@@ -95,6 +102,54 @@ class MethodChoice:
         _follow_up(probe, options, "GET", now)
         return None
 
+    def choose_following(
+        self, probe: Probe, sample: Sample | None, now: float, *, is_routine: bool
+    ) -> bool:
+        """Return whether a GET that starts now follows a redirect that its check accepts."""
+        if (redirect := probe.redirect) is None:
+            return False
+        is_routine = is_routine and (sample is None or sample.failed_method is None)
+        if redirect.is_following:
+            return not (is_routine and now < self._paused_until)
+        if not (is_routine and is_redirect_status(probe.status)):
+            return False
+        if now < max(self._next_trial_at, self._paused_until):
+            return False
+        if now < redirect.retry_at and not _is_followed_elsewhere(probe):
+            return False
+        self._next_trial_at = now + REFUSAL_GAP_S  # A pass lifts this.
+        return True
+
+    def interpret_following(
+        self, probe: Probe, result: CheckResult, now: float
+    ) -> CheckResult | None:
+        """Like `interpret`, for a check that was to follow its redirect."""
+        redirect = probe.redirect
+        assert redirect is not None
+        if result.healthy is not None and not has_met_redirect(result, probe.request_count):
+            return result
+        if redirect.is_following and (result.healthy is None or _may_be_ban(probe, result, now)):
+            return result
+        is_hosted_here = redirect.is_following or _is_followed_elsewhere(probe)
+        is_failure = is_hosted_here and is_application_failure(result.reason)
+        if is_failure or is_page_of_other_host(probe.monitor, result):
+            if not redirect.is_following:
+                self._next_trial_at = now
+                redirect.start_following()
+            return result
+        if redirect.is_following:
+            self._paused_until = now + REFUSAL_GAP_S
+        self._next_trial_at = now + REFUSAL_GAP_S
+        redirect.record_refusal(now)
+        probe.require_check(now)
+        return None
+
+
+def _is_followed_elsewhere(probe: Probe) -> bool:
+    """Return whether another server of the name hosts the target of its redirect."""
+    others = (other.redirect for other in (*probe.siblings, *probe.other_family))
+    return any(redirect is not None and redirect.is_following for redirect in others)
+
 
 def _may_confirm_options_failure(probe: Probe, failed_method: Method | None) -> bool:
     """Return whether OPTIONS has just failed for another website here, or on another server."""
@@ -105,10 +160,10 @@ def _may_confirm_options_failure(probe: Probe, failed_method: Method | None) -> 
     return failed_method == "OPTIONS" or fails_elsewhere
 
 
-def _may_be_ban(probe: Probe, options: WebsiteOptions, result: CheckResult, now: float) -> bool:
-    """Return whether a limiter may have answered for a failed website, which must stay down."""
+def _may_be_ban(probe: Probe, result: CheckResult, now: float) -> bool:
+    """Return whether a limiter may have answered, so that a failed website must stay down."""
     status = result.http_status
-    if not options.is_failing or status not in BAN_STATUSES or probe.website is None:
+    if status not in BAN_STATUSES or probe.website is None:
         return False
     has_lasted = probe.website.is_rejected and probe.website.has_outlasted_patience(now)
     return status == HTTPStatus.TOO_MANY_REQUESTS or not has_lasted

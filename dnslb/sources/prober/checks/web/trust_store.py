@@ -177,7 +177,9 @@ class TrustStore:
         return context
 
     def replace_monitor(self, monitor: Monitor, successor: Monitor) -> None:
-        """Keep the certificate expiry times of a check whose interval has changed."""
+        """Keep the certificate expiry times of a check that is now known as ``successor``."""
+        self.expiries.pop(successor, None)
+        self.expiring_clients.pop(successor, None)
         if monitor in self.expiries:
             self.expiries[successor] = self.expiries.pop(monitor)
         if monitor in self.expiring_clients:

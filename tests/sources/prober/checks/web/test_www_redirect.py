@@ -8,16 +8,13 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dnslb.advice.response_origin import redirect_advice
 from dnslb.model.balancers.auto_checks import (
     OK_RANGES,
     AutoCheck,
     DetectionResult,
     detect_check,
     detection_result,
-    expand_check,
     failed_hosts,
-    template_endpoint,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
@@ -113,13 +110,6 @@ async def test_timeout_at_www_names_the_redirect() -> None:
     assert progress.failure is not None
     assert progress.failure.reason.kind == "timeout"
     assert detection(progress.failure).redirect == f"http://{WWW}:{port}"
-
-
-@pytest.mark.parametrize("leads_to", ["", f"https://{WWW}"])
-def test_notice_advises_learn_if_the_check_stops_at_a_redirect(leads_to: str) -> None:
-    server = template_endpoint(APEX, "192.0.2.1")
-    page = expand_check(server, AutoCheck("https", 443, leads_to=leads_to))[0]
-    assert ("dnslbctl learn" in redirect_advice("proxy", [page.monitor])) is bool(leads_to)
 
 
 async def test_other_subdomain_is_not_requested() -> None:
