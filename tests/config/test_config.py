@@ -480,14 +480,24 @@ class TestFile:
             "dnslb.toml:2: invalid UTF-8; save the file as UTF-8"
         ]
 
-    @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-    def test_windows_encodings_and_line_endings_are_accepted(
-        self, loader: ConfigLoader, encoding: str
+    @pytest.mark.parametrize(
+        ("content", "line"), [("port = 1234\n".encode("utf-16"), 1), (b"\xef\xbb\xbf#\n#\xff", 2)]
+    )
+    def test_other_encodings_are_refused(
+        self, loader: ConfigLoader, content: bytes, line: int
     ) -> None:
-        loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
+        loader.file.write_bytes(content)
+        assert loader.problems(argv=["-cfg", str(loader.file)]) == [
+            f"dnslb.toml:{line}: invalid UTF-8; save the file as UTF-8"
+        ]
+
+    def test_byte_order_mark_and_windows_line_endings_are_accepted(
+        self, loader: ConfigLoader
+    ) -> None:
+        loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode("utf-8-sig"))
         argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
         assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key" + REFERENCE_HINT]
-        loader.file.write_bytes("port = 1234\r\n".encode(encoding))
+        loader.file.write_bytes("port = 1234\r\n".encode("utf-8-sig"))
         assert loader.load(argv=argv).port == 1234
 
     @pytest.mark.parametrize(

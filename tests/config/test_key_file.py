@@ -46,12 +46,11 @@ def test_the_key_is_read_with_the_configuration(
     assert not [w for w in config.warnings if "bind-key-file" in w]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_key_file_with_windows_encoding_is_read(
-    loader: ConfigLoader, write_key_file: KeyFileWriter, encoding: str
+def test_key_file_saved_on_windows_is_read(
+    loader: ConfigLoader, write_key_file: KeyFileWriter
 ) -> None:
     path = write_key_file("")
-    path.write_bytes(KEY_FILE_TEXT.replace("\n", "\r\n").encode(encoding))
+    path.write_bytes(KEY_FILE_TEXT.replace("\n", "\r\n").encode("utf-8-sig"))
     config = loader.load(BIND_TOML.format(path))
     assert config.bind is not None
     assert SECRET in {secret.reveal() for secret in config.secrets}

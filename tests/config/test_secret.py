@@ -65,9 +65,14 @@ def test_literal_secret_is_read_as_is() -> None:
 def test_line_endings_and_byte_order_marks_are_stripped(tmp_path: Path, text: str) -> None:
     assert read_secret(text, {}) == Secret(PASSWORD)
     assert read_secret("env:PW", {"PW": text}) == Secret(PASSWORD)
-    for encoding in ("utf-8", "utf-16"):
-        (tmp_path / "pw").write_bytes(text.encode(encoding))
-        assert read_secret(f"file:{tmp_path}/pw\n", {}) == Secret(PASSWORD)
+    (tmp_path / "pw").write_bytes(text.encode())
+    assert read_secret(f"file:{tmp_path}/pw\n", {}) == Secret(PASSWORD)
+
+
+def test_secret_file_in_utf_16_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "pw").write_bytes(PASSWORD.encode("utf-16"))
+    with pytest.raises(InvalidValue, match="is not valid UTF-8"):
+        read_secret(f"file:{tmp_path}/pw", {})
 
 
 def test_secret_of_only_a_newline_is_rejected() -> None:

@@ -20,7 +20,6 @@ from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, Hos
 from dnslb.cli.cluster.install_files import read_installed_file
 from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.errors import DnslbError
-from dnslb.net.system.file_io_timeouts import decode_text
 from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
@@ -97,7 +96,7 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
     if settings != tomllib.loads(host_file.files[SETTINGS].decode()):
         plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
     installed_config = read_installed_file(etc_dir / SETTINGS)
-    if installed_config is None or decode_text(installed_config) != text:
+    if installed_config is None or installed_config.decode("utf-8-sig") != text:
         plan = plan._replace(new_files={**plan.new_files, SETTINGS: text.encode()})
     return plan
 

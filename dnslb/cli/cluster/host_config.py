@@ -16,7 +16,7 @@ from dnslb.config.syntax.errors import read_error_text
 from dnslb.config.syntax.toml import locate_keys
 from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.net.system.path_checks import exists
 
 ETC = "/etc/dnslb"
@@ -54,7 +54,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     secrets by file name. Raises `DnslbError` if a file is unreadable or two names collide.
     """
     try:
-        text = decode_text(_read_file(path))
+        text = _read_file(path).decode("utf-8-sig")
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise DnslbError(f"{path} is not valid TOML: {error}") from error
@@ -99,7 +99,7 @@ def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable
     flags += [f"-raft-dir={STATE_DIR}", f"-instance-id={overrides['instance-identifier']}"]
     flags += [f"-raft-address={overrides['raft-address']}"]
     flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
-    document = tomllib.loads(decode_text(_read_file(path)))
+    document = tomllib.loads(_read_file(path).decode("utf-8-sig"))
     env_names = {ref for ref, prefix in _secret_references(document) if prefix == ENV}
     config = load_config(flags, {name: os.environ[name] for name in env_names})
     non_members = set(config.agents).difference(member_ids)

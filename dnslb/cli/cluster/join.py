@@ -45,7 +45,7 @@ from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import join_address, split_address
-from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
+from dnslb.net.system.file_io_timeouts import check_can_create
 from dnslb.net.system.path_checks import exists
 
 CLOCK_SKEW_S_MAX = 60.0
@@ -281,7 +281,7 @@ def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
     an invalid file raises `DnslbError` instead, so that it is not overwritten.
     """
     try:
-        text = decode_text(read_installed_file(etc_dir / SETTINGS) or b"")
+        text = (read_installed_file(etc_dir / SETTINGS) or b"").decode("utf-8-sig")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         if certificate_renewal.trusts_cluster_ca(etc_dir / CA_FILES["member"], file):

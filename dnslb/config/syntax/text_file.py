@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import Problem
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.file_io_timeouts import read_file
 
 
 def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
@@ -17,7 +17,7 @@ def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
     if len(content) > bytes_max:
         return Problem(name, f"is larger than {bytes_max // 1024 // 1024} MiB")
     try:
-        return decode_text(content)
+        return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        line_number = content.count(b"\n", 0, error.start) + 1
+        line_number = error.object.count(b"\n", 0, error.start) + 1
         return Problem(f"{name}:{line_number}", "invalid UTF-8; save the file as UTF-8")

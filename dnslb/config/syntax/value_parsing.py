@@ -10,7 +10,7 @@ from typing import NoReturn
 
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import InvalidValue
-from dnslb.net.system.file_io_timeouts import call_with_timeout, decode_text, read_file
+from dnslb.net.system.file_io_timeouts import call_with_timeout, read_file
 
 EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
 EXPECTED_PERCENTAGE = 'a percentage from 0% to 100%, such as "50%"'
@@ -163,7 +163,7 @@ def _read_file_secret(path: str) -> str:
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:
-        text = _trim_secret(decode_text(content))
+        text = _trim_secret(content.decode("utf-8-sig"))
     except UnicodeDecodeError:
         # Drop the original exception, which contains the secret bytes.
         raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None

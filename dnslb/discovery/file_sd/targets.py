@@ -24,7 +24,7 @@ from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.typo_hints import lookalike_hint
-from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, decode_text
+from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
 from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, Node, ParseDeadline, YamlFile, parse_yaml
 
 _FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
@@ -49,7 +49,7 @@ def read_content(path: str) -> FileContent:
             modified_ns = os.fstat(file.fileno()).st_mtime_ns
         if len(content) > FILE_BYTES_MAX:
             raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
-        return FileContent(decode_text(content), modified_ns)
+        return FileContent(content.decode("utf-8-sig"), modified_ns)
     except OSError as error:
         raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:

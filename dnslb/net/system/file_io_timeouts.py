@@ -5,7 +5,6 @@ A hung system call cannot be cancelled, so each one runs in its own thread, whic
 
 from __future__ import annotations
 
-import codecs
 import errno
 import os
 import stat
@@ -135,13 +134,3 @@ def sync_directory(directory: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-def decode_text(content: bytes) -> str:
-    """Decode UTF-8, or UTF-16 with a byte-order mark (as PowerShell writes it).
-
-    Any byte-order mark is removed. Raises `UnicodeDecodeError`.
-    """
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16")
-    return content.decode("utf-8-sig")

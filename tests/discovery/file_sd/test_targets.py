@@ -144,14 +144,15 @@ def test_service_scheme_stays_a_tcp_check_with_a_notice() -> None:
 def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:
     path = tmp_path / "web.yml"
     text = "- targets: ['10.1.0.2:8081']\r\n  labels: {site: Zürich}\r\n"
-    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+    for encoding in ("utf-8", "utf-8-sig"):
         path.write_bytes(text.encode(encoding))
         assert [listed_target.target.site for listed_target in read_targets(str(path))] == [
             "zurich"
         ]
-    path.write_bytes(text.encode("cp1252"))
-    with pytest.raises(InvalidValue, match=r"web\.yml:2: invalid UTF-8"):
-        read_targets(str(path))
+    for encoding, line in (("cp1252", 2), ("utf-16", 1)):
+        path.write_bytes(text.encode(encoding))
+        with pytest.raises(InvalidValue, match=rf"web\.yml:{line}: invalid UTF-8"):
+            read_targets(str(path))
 
 
 def test_check_lists_a_limited_number_of_warnings(

@@ -108,8 +108,11 @@ def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
     large_file.write_bytes(b" " * (KEY_FILE_BYTES_MAX + 1))
     with pytest.raises(ConfigError, match="larger than"):
         load_key(large_file)
-    binary_file.write_bytes(b"\xff\x00")
+    binary_file.write_bytes(b"\xff\x01")
     with pytest.raises(ConfigError, match="expected 'key NAME"):
+        load_key(binary_file)
+    binary_file.write_bytes(BIND_KEY_TEXT.encode("utf-16"))
+    with pytest.raises(ConfigError, match="save it as UTF-8"):
         load_key(binary_file)
 
 

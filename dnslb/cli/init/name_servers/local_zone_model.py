@@ -15,7 +15,7 @@ from pathlib import Path
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError
 from dnslb.model.names import is_ip_address
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.file_io_timeouts import read_file
 
 CONFIG_BYTES_MAX = 16 * 1024 * 1024
 DNS_PORT = 53
@@ -63,10 +63,7 @@ def read_config_text(path: Path) -> str:
         raise DnslbError(read_error_text(path, error.strerror)) from error
     if len(data) > CONFIG_BYTES_MAX:
         raise DnslbError(f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
-    try:
-        text = decode_text(data)
-    except UnicodeDecodeError:
-        text = data.decode("utf-8-sig", errors="surrogateescape")
+    text = data.decode("utf-8-sig", errors="replace")
     if "\0" in text:
         raise DnslbError(f"{path} contains NUL bytes: save it as UTF-8 text")
     return re.sub("\r\n?", "\n", text)

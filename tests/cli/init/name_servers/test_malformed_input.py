@@ -121,7 +121,7 @@ def test_no_site_label_rejects_a_targets_file(site: str) -> None:
 
 
 @pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "cp1252"])
 def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
     write_file: WriteFile, server: str, encoding: str
 ) -> None:
@@ -135,6 +135,14 @@ def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
     # In code page 1252, the ellipsis is a byte that Latin-1 reads as a line break.
     path.write_bytes(f'{text}# Zürich… "\n'.replace("\n", "\r\n").encode(encoding))
     assert list(ZONE_READERS_BY_SERVER[server](path)) == [original_zone]
+
+
+@pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
+def test_file_in_utf_16_is_refused(write_file: WriteFile, server: str) -> None:
+    path = write_file(CONFIGS_BY_SERVER[server])
+    path.write_bytes(path.read_text().encode("utf-16"))
+    with pytest.raises(DnslbError, match="save it as UTF-8"):
+        list(ZONE_READERS_BY_SERVER[server](path))
 
 
 @pytest.mark.parametrize(
