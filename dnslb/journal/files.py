@@ -21,6 +21,7 @@ from io import BufferedIOBase
 from pathlib import Path
 
 from dnslb.journal.codec.line_format import CorruptLine
+from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import sync_directory
 
 DIRECTORY = "journal"
@@ -214,16 +215,12 @@ def _compress_file(path: Path) -> None:
     After a power failure, either the original or the compressed file is intact.
     """
     gzip_path = path.with_name(f"{path.name}.gz")
-    partial_path = path.with_name(f"{path.name}.part")
     source_stat = path.stat()
     level = _LARGE_FILE_GZIP_LEVEL if source_stat.st_size > _LARGE_FILE_BYTES else _GZIP_LEVEL
-    with path.open("rb") as source, partial_path.open("wb") as file:
+    with path.open("rb") as source, replace_file(gzip_path) as file:
         with gzip.open(file, "wb", compresslevel=level) as gzip_file:
             shutil.copyfileobj(source, gzip_file, 1 << 18)
         file.flush()
-        os.fsync(file.fileno())
-    os.chmod(partial_path, 0o600)
-    os.utime(partial_path, ns=(source_stat.st_atime_ns, source_stat.st_mtime_ns))
-    partial_path.replace(gzip_path)
+        os.utime(file.fileno(), ns=(source_stat.st_atime_ns, source_stat.st_mtime_ns))
     sync_directory(path.parent)
     path.unlink()

@@ -440,14 +440,13 @@ def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypa
     def recording_fsync(descriptor: int) -> None:
         real_fsync(descriptor)
         path = Path(f"/proc/self/fd/{descriptor}").resolve()
-        sync_calls.append(
-            (path.name, first_file.exists(), first_file.with_name(f"{first_file.name}.gz").exists())
-        )
+        gzip_file = first_file.with_name(f"{first_file.name}.gz")
+        sync_calls.append((path.suffix or path.name, first_file.exists(), gzip_file.exists()))
 
     monkeypatch.setattr(os, "fsync", recording_fsync)
     writer.rotate(0.0)
     assert sync_calls[-2:] == [
-        (f"{first_file.name}.part", True, False),
+        (".part", True, False),
         (tmp_path.name, True, True),
     ]
     first_file.write_bytes(b"line\n")  # it ended before this one was deleted

@@ -6,10 +6,11 @@ import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import LocalError
+from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import sync_directory
 
 
@@ -51,28 +52,21 @@ def replace_files(files: Sequence[NewFile]) -> list[Path]:
     certificate beside an old key.
     """
     changed_paths = [file.path for file in files if read_installed_file(file.path) != file.content]
-    staged_paths = {file.path: file.path.with_name(f".{file.path.name}.new") for file in files}
     try:
-        for file in files:
-            _write_staged_file(file, staged_paths[file.path])
-        for file in files:
-            staged_paths[file.path].replace(file.path)
+        with contextlib.ExitStack() as renames:
+            for file in reversed(files):  # The stack renames the last one first.
+                _write_file(file, renames.enter_context(replace_file(file.path, fsync=False)))
         for file in files:
             sync_directory(file.path.parent)
     except OSError as error:
-        for path in staged_paths.values():
-            with contextlib.suppress(OSError):
-                path.unlink()
-        raise LocalError(f"{file.path} cannot be written: {error.strerror}") from error
+        path = error.filename2 or file.path  # A failed rename names its target.
+        raise LocalError(f"{path} cannot be written: {error.strerror}") from error
     return changed_paths
 
 
-def _write_staged_file(new_file: NewFile, path: Path) -> None:
-    path.unlink(missing_ok=True)
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-    with open(os.open(path, flags, 0o600), "wb") as file:
-        file.write(new_file.content)
-        os.fchown(file.fileno(), new_file.owner, new_file.gid)
-        os.fchmod(file.fileno(), new_file.mode)
-        file.flush()
-        os.fsync(file.fileno())
+def _write_file(new_file: NewFile, file: BinaryIO) -> None:
+    file.write(new_file.content)
+    os.fchown(file.fileno(), new_file.owner, new_file.gid)
+    os.fchmod(file.fileno(), new_file.mode)
+    file.flush()
+    os.fsync(file.fileno())

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import threading
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -19,6 +18,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.dns.records import is_newer_serial
 from dnslb.net.clock import Clock
+from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.ports import Alerts
 
@@ -213,6 +213,5 @@ class StaleSerialMonitor:
 
 
 def _write_versions_file(path: Path, by_zone: dict[str, _ZoneVersion]) -> None:
-    temp_file = path.with_name(f"{path.name}.new")
-    temp_file.write_text(json.dumps(by_zone))
-    os.replace(temp_file, path)
+    with replace_file(path, fsync=False) as file:
+        file.write(json.dumps(by_zone).encode())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Generic, TypeVar
@@ -11,6 +10,7 @@ from typing import Generic, TypeVar
 import msgspec
 import trio
 
+from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import read_file
 
 RETRY_S = 60.0
@@ -71,10 +71,5 @@ class StateFile(Generic[T]):
 
 
 def _write_file(path: Path, data: bytes) -> None:
-    temp_path = path.with_suffix(".new")
-    temp_path.unlink(missing_ok=True)
-    with temp_path.open("xb") as file:
+    with replace_file(path) as file:
         file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    temp_path.replace(path)

@@ -149,7 +149,7 @@ def test_full_disk_leaves_the_old_certificate_with_its_key(
     synced_fds: list[int] = []
 
     def fsync_until_full(descriptor: int) -> None:
-        if os.readlink(f"/proc/self/fd/{descriptor}").endswith(".new"):
+        if os.readlink(f"/proc/self/fd/{descriptor}").endswith(".part"):
             synced_fds.append(descriptor)
             if len(synced_fds) > 1:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
