@@ -1,6 +1,9 @@
 """Parses ``/etc/resolv.conf`` and ``/etc/hosts`` as the C library does.
 
 See resolv.conf(5), hosts(5), and glibc's resolv/res_init.c and res_query.c.
+
+dnspython's `read_resolv_conf` would make dnslb resolve names differently from the host's other
+programs: it ignores ``attempts`` and ``use-vc``, and fails without a ``nameserver`` line.
 """
 
 from __future__ import annotations
