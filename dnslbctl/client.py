@@ -53,7 +53,6 @@ _KEEP_ALIVE = (
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPINTVL", 5), 2),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPCNT", 6), 3),
 )
-_UNRESERVED = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~")
 
 MEMBERS_MAX = 64
 HOPS_MAX = 3
@@ -584,14 +583,10 @@ def query(**fields: str | None) -> str:
 
 
 def quote(text: str) -> str:
-    """Percent-encode everything except letters, digits and `-._~` (RFC 3986, section 2.3).
+    """Percent-encode everything except letters, digits and `-._~`."""
+    import urllib.parse  # noqa: PLC0415 - `status` and most other commands quote nothing
 
-    urllib is not used because it is slow to import.
-    """
-    return "".join(
-        chr(byte) if chr(byte) in _UNRESERVED else f"%{byte:02X}"
-        for byte in text.encode("utf-8", "surrogateescape")
-    )
+    return urllib.parse.quote(text, safe="", errors="surrogateescape")
 
 
 def to_value(path: str, data: bytes, kind: type | tuple[type, ...]) -> Any:
