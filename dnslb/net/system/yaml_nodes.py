@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import yaml
@@ -93,8 +93,8 @@ class _YamlError(Exception):
 def parse_yaml(name: str, text: str, deadline: ParseDeadline | None = None) -> YamlFile | Problem:
     """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
     try:
-        builder = _NodeBuilder(yaml.SafeLoader(text), deadline or ParseDeadline())
-        root = builder.read_document()
+        composer = _Composer(text, deadline or ParseDeadline())
+        root = composer.read_document()
     except _YamlError as yaml_error:
         return Problem(f"{name}:{yaml_error.line}", str(yaml_error))
     except yaml.MarkedYAMLError as error:
@@ -114,113 +114,89 @@ def parse_yaml(name: str, text: str, deadline: ParseDeadline | None = None) -> Y
         line = len(_LINE_BREAK_PATTERN.findall(text[:position])) + 1
         return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
     lines = tuple(_LINE_BREAK_PATTERN.split(text))
-    return YamlFile(name, lines, root, tuple(_comments(lines, builder.scalar_spans_by_line)))
+    return YamlFile(name, lines, root, tuple(_comments(lines, composer.scalar_spans_by_line)))
 
 
-@dataclass(slots=True)
-class _NodeBuilder:
-    """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
+class _Composer(yaml.SafeLoader):  # type: ignore[misc]
+    """PyYAML's composer, with limits, which returns each node as a `Node`.
 
-    loader: yaml.SafeLoader
-    deadline: ParseDeadline
-    scalar_spans_by_line: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
-    """For each line, the column ranges that are inside a scalar."""
-    nodes_by_anchor: dict[str, Node] = field(default_factory=dict)
-    node_count: int = 0
+    `yaml.compose` has no limits, and checking its result would refuse a file only after all of it
+    has been parsed.
+    """
+
+    def __init__(self, text: str, deadline: ParseDeadline) -> None:
+        super().__init__(text)
+        # For each line, the column ranges that are inside a scalar.
+        self.scalar_spans_by_line: dict[int, list[tuple[int, int]]] = {}
+        self._deadline = deadline
+        self._nodes_by_anchor: dict[str, Node] = {}
+        self._depth = 0
+        self._node_count = 0
 
     def read_document(self) -> Node:
-        self.loader.get_event()
-        if self.loader.check_event(yaml.StreamEndEvent):
+        root: Node | None = self.get_node() if self.check_node() else None
+        if root is None:
             raise _YamlError(1, "is empty")
-        self.loader.get_event()
-        root = self._read_node(1)
-        self.loader.get_event()
-        if not self.loader.check_event(yaml.StreamEndEvent):
-            line = self.loader.get_event().start_mark.line + 1
+        if self.check_node():
+            line = self.peek_event().start_mark.line + 1
             raise _YamlError(line, "expected one YAML document, found a second one")
         return root
 
-    def _read_node(self, depth: int) -> Node:
-        event = self.loader.get_event()
+    def compose_node(self, parent: object, index: object) -> Node:
+        event = self.peek_event()
         line = event.start_mark.line + 1
-        if self.deadline.has_passed():
-            raise _YamlError(line, str(self.deadline))
-        if depth > NESTING_DEPTH_MAX:
+        if self._deadline.has_passed():
+            raise _YamlError(line, str(self._deadline))
+        if self._depth >= NESTING_DEPTH_MAX:
             message = f"lists or mappings are nested more than {NESTING_DEPTH_MAX} levels deep"
             raise _YamlError(line, message)
-        match event:
-            case yaml.AliasEvent():
-                node = self._resolve_alias(event.anchor, line)
-            case yaml.ScalarEvent():
-                node = self._read_scalar(event, line)
-            case yaml.SequenceStartEvent():
-                node = self._read_list(event, depth)
-            case _:
-                node = self._read_mapping(event, depth)
-        self.node_count += node.subtree_size if isinstance(event, yaml.AliasEvent) else 1
-        if self.node_count > NODES_MAX:
+        if isinstance(event, yaml.AliasEvent):
+            # PyYAML would give an alias the line of its anchor, and let a list contain itself.
+            if (node := self._nodes_by_anchor.get(self.get_event().anchor)) is None:
+                raise _YamlError(line, "an alias refers to an undefined anchor")
+            node = replace(node, line=line, end_line=line)
+            self._node_count += node.subtree_size
+        else:
+            self.anchors.clear()  # YAML allows an anchor to be defined again, but PyYAML does not.
+            self._depth += 1
+            raw = super().compose_node(parent, index)
+            self._depth -= 1
+            node = self._scalar(raw, line) if raw.id == "scalar" else _collection(raw, line)
+            self._node_count += 1
+            if event.anchor is not None:
+                self._nodes_by_anchor[event.anchor] = node
+        if self._node_count > NODES_MAX:
             raise _YamlError(line, f"contains more than {NODES_MAX} values after expanding aliases")
-        if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
-            self.nodes_by_anchor[event.anchor] = node
         return node
 
-    def _resolve_alias(self, anchor: str, line_number: int) -> Node:
-        if (node := self.nodes_by_anchor.get(anchor)) is None:
-            raise _YamlError(line_number, "an alias refers to an undefined anchor")
-        return replace(node, line=line_number, end_line=line_number)
-
-    def _read_scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
+    def _scalar(self, raw: yaml.ScalarNode, line: int) -> Node:
         # PyYAML puts the end of a block scalar at the start of the following line.
-        end_line = max(line, event.end_mark.line + (event.end_mark.column > 0))
+        end_line = max(line, raw.end_mark.line + (raw.end_mark.column > 0))
         for line_number in range(line, end_line + 1):
-            start_col = event.start_mark.column if line_number == line else 0
-            end_col = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
+            start_col = raw.start_mark.column if line_number == line else 0
+            end_col = raw.end_mark.column if line_number > raw.end_mark.line else FILE_BYTES_MAX
             self.scalar_spans_by_line.setdefault(line_number, []).append((start_col, end_col))
-        tag = event.tag
-        if tag in (None, "!"):
-            tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
-        if tag not in _SCALAR_TAGS:
-            feature = "a merge key (<<)" if tag == f"{_TAG_PREFIX}merge" else "a tagged value"
+        if raw.tag not in _SCALAR_TAGS:
+            feature = "a merge key (<<)" if raw.tag == f"{_TAG_PREFIX}merge" else "a tagged value"
             raise _YamlError(line, f"{feature} is not supported; write out the plain value instead")
-        return Node(line, end_line, event.value, kind=tag.removeprefix(_TAG_PREFIX))
+        return Node(line, end_line, raw.value, kind=raw.tag.removeprefix(_TAG_PREFIX))
 
-    def _read_list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
-        line = self._require_untagged(event, "seq")
-        items = []
-        while not self.loader.check_event(yaml.SequenceEndEvent):
-            items.append(self._read_node(depth + 1))
-        return self._close_collection(line, items, Node(line, line, items=tuple(items)))
 
-    def _read_mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
-        line = self._require_untagged(event, "map")
-        entries = []
-        while not self.loader.check_event(yaml.MappingEndEvent):
-            key_node = self._read_node(depth + 1)
-            if key_node.text is None:
-                raise _YamlError(key_node.line, "a key must be a string, not a list or a mapping")
-            entries.append((key_node, self._read_node(depth + 1)))
-        children = [node for entry in entries for node in entry]
-        return self._close_collection(line, children, Node(line, line, entries=tuple(entries)))
-
-    def _require_untagged(self, event: yaml.CollectionStartEvent, default_tag: str) -> int:
-        line: int = event.start_mark.line + 1
-        if event.tag not in (None, "!", _TAG_PREFIX + default_tag):
-            raise _YamlError(line, "a tagged value is not supported; remove the tag")
-        return line
-
-    def _close_collection(self, line: int, nodes: list[Node], node: Node) -> Node:
-        """Consume the end event of a list or mapping, and return ``node`` with its last line and
-        size.
-
-        The end mark of a block collection is at the start of the next one, so the last child gives
-        the line.
-        """
-        event = self.loader.get_event()
-        is_block = event.start_mark.index == event.end_mark.index
-        end_line = (
-            max((n.end_line for n in nodes), default=line) if is_block else event.end_mark.line + 1
-        )
-        return replace(node, end_line=end_line, subtree_size=1 + sum(n.subtree_size for n in nodes))
+def _collection(raw: yaml.CollectionNode, line: int) -> Node:
+    """Convert a list or mapping, whose children are already converted."""
+    is_list = raw.id == "sequence"
+    if raw.tag != _TAG_PREFIX + ("seq" if is_list else "map"):
+        raise _YamlError(line, "a tagged value is not supported; remove the tag")
+    children = raw.value if is_list else [node for entry in raw.value for node in entry]
+    # A block collection ends at the start of the next one, so its last child gives the line.
+    end_line = raw.end_mark.line + 1 if raw.flow_style else children[-1].end_line
+    size = 1 + sum(child.subtree_size for child in children)
+    if is_list:
+        return Node(line, end_line, items=tuple(raw.value), subtree_size=size)
+    for key, _ in raw.value:
+        if key.text is None:
+            raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
+    return Node(line, end_line, entries=tuple(raw.value), subtree_size=size)
 
 
 def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -> Iterator[Comment]:
