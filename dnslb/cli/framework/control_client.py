@@ -1,4 +1,4 @@
-"""A minimal client that ``dnslb`` commands use to call a running daemon's control socket.
+"""Lets ``dnslb`` commands call a running daemon's control socket.
 
 `dnslbctl` has its own client, because neither program may import the other.
 """
@@ -8,16 +8,16 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any, NamedTuple
-
-import trio
 
 from dnslb.api.codec import BODY_BYTES_MAX
 from dnslb.api.version import PREFIX
 from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
 from dnslb.errors import CommandRefused, LocalError
+from dnslb.net.error_causes import causes_of
 
 REQUEST_TIMEOUT_S = 40.0
 
@@ -55,47 +55,34 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
     Raises `CommandRefused` with the daemon's message if it rejects the request, and `LocalError` if
     it does not respond.
     """
-    payload = b"" if body is None else json.dumps(body).encode()
-    method = "GET" if body is None else "POST"
-    head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(payload)}\r\n"
-    response = bytearray()
-    try:
-        with trio.fail_after(REQUEST_TIMEOUT_S):
-            async with await trio.open_unix_socket(str(socket)) as stream:
-                await stream.send_all(head.encode() + b"\r\n" + payload)
-                async for chunk in stream:
-                    response += chunk
-                    if len(response) > BODY_BYTES_MAX:
-                        raise LocalError(f"the response from dnslb at {socket} is too large")
-    except PermissionError as error:
-        raise LocalError(
-            f"permission denied for {socket}: use sudo, or join the group set by --control-group"
-        ) from error
-    except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise DaemonNotRunning(
-            f"dnslb is not running (nothing listens on the control socket {socket})"
-        ) from error
-    except trio.TooSlowError as error:
-        raise LocalError(
-            f"dnslb at {socket} did not respond within {REQUEST_TIMEOUT_S:g} s"
-        ) from error
-    except (OSError, trio.BrokenResourceError) as error:
-        cause = error if isinstance(error, OSError) else error.__cause__
-        msg = (cause.strerror if isinstance(cause, OSError) else None) or str(error)
-        raise LocalError(f"the connection to dnslb at {socket} failed ({msg.lower()})") from error
-    return _parse_response(bytes(response), socket)
+    # Importing httpx takes a tenth of a second, and most runs of a command call no daemon.
+    from dnslb.net.http.client import HttpClient, HttpFailure  # noqa: PLC0415
 
-
-def _parse_response(response: bytes, socket_path: Path) -> ControlResponse:
-    header_block, _, body_bytes = response.partition(b"\r\n\r\n")
-    status_line, *header_lines = header_block.decode("latin-1").split("\r\n")
-    header_parts = (line.partition(":") for line in header_lines)
-    headers = {name.strip().lower(): value.strip() for name, _, value in header_parts}
+    method, content = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
     try:
-        body = json.loads(body_bytes)
+        async with aclosing(HttpClient(unix_socket=str(socket))) as client:
+            request = client.build_request(method, f"http://dnslb{PREFIX}{path}", content=content)
+            response = await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=BODY_BYTES_MAX)
+    except HttpFailure as error:
+        raise _connection_error(error, socket) from error
+    try:
+        value = json.loads(response.body)
     except ValueError as error:
-        raise LocalError(f"dnslb at {socket_path} sent an incomplete response") from error
-    if (status := status_line.split(" ")[1:2]) != ["200"]:
-        error_type = UnknownToDaemon if status == ["404"] else CommandRefused
-        raise error_type(str(body.get("error") or " ".join(body["sentences"])))
-    return ControlResponse(body, headers)
+        raise LocalError(f"dnslb at {socket} sent an incomplete response") from error
+    if response.status != 200:
+        error_type = UnknownToDaemon if response.status == 404 else CommandRefused
+        raise error_type(str(value.get("error") or " ".join(value["sentences"])))
+    return ControlResponse(value, response.headers)
+
+
+def _connection_error(error: Exception, socket: Path) -> LocalError:
+    cause = next(causes_of(error, OSError), None)
+    if isinstance(cause, PermissionError):
+        return LocalError(
+            f"permission denied for {socket}: use sudo, or join the group set by --control-group"
+        )
+    if isinstance(cause, FileNotFoundError | ConnectionRefusedError):
+        return DaemonNotRunning(
+            f"dnslb is not running (nothing listens on the control socket {socket})"
+        )
+    return LocalError(f"the request to dnslb at {socket} failed ({error})")
