@@ -80,7 +80,7 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     if option is None and word.startswith("-"):
         name, equals_sign, _ = word.partition("=")
         if not equals_sign:
-            return _candidate_lines(_option_candidates(command_line.options, word), word)
+            return _candidate_lines(_option_candidates(command_line.options), word)
         option = cli.find_option(name, command_line.options)
         prefix = f"{name}="
         if option is None:
@@ -110,13 +110,9 @@ def _candidate_lines(help_by_candidate: Mapping[str, str], word: str) -> list[st
     ]
 
 
-def _option_candidates(options: Sequence[cli.Option], word: str) -> dict[str, str]:
-    """Return option names with their help texts.
-
-    If ``word`` starts with a single dash, long options are spelled with one dash too.
-    """
-    is_short_option = word != "-" and not word.startswith("--")
-    return {o.name[1:] if is_short_option and o.name[1] == "-" else o.name: o.text for o in options}
+def _option_candidates(options: Sequence[cli.Option]) -> dict[str, str]:
+    """Return option names with their help texts."""
+    return {option.name: option.text for option in options}
 
 
 def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Mapping[str, str]:
@@ -128,7 +124,7 @@ def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Ma
     if spec.name in cli.DELEGATED_COMMANDS:
         return {FILES: ""}
     if len(cmdline.arguments) >= spec.args_max:
-        return _option_candidates(cmdline.options, "--")
+        return _option_candidates(cmdline.options)
     kind = "servers" if "--withdrawals" in cmdline.option_values else spec.completion
     help_by_candidate = candidates_of_kind(kind, api_get)
     if "SERVER" in spec.arguments:
