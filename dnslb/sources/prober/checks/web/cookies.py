@@ -2,6 +2,10 @@
 
 Some sites set a cookie and redirect until the client returns it. Cookies never outlive a check, so
 every check starts as a new client.
+
+`http.cookiejar` predates RFC 6265, and drops cookies that browsers keep, such as those with
+``Version="1"``, an empty ``Domain`` or a localised month in ``Expires``. A working website would
+then fail on all its servers with a redirect loop.
 """
 
 from __future__ import annotations
