@@ -127,18 +127,26 @@ def test_number_of_cookies_is_limited() -> None:
 @pytest.mark.parametrize(
     ("body", "content_type", "text"),
     [
-        ("Grüße".encode(), "text/html; charset=iso-8859-1", "Grüße"),
-        ("Grüße ü".encode()[:-1], "text/html; charset=iso-8859-1", "Grüße"),
+        ("Grüße".encode(), "text/html", "Grüße"),
+        ("Grüße ü".encode()[:-1], "text/html; charset=utf-8", "Grüße"),
         ("café".encode("latin-1"), 'text/plain; Charset="ISO-8859-1"', "café"),
-        ("<meta charset=koi8-r>Привет".encode("koi8-r"), "text/html", "Привет"),
-        ("ready".encode("utf-16"), "text/plain", "ready"),
+        ("Привет".encode("koi8-r"), "text/html; charset=koi8-r", "Привет"),
+        ("\ufeffready".encode("utf-16be"), "text/plain; charset=utf-16", "ready"),
         ("ready".encode("utf-16le"), "text/plain; charset=utf-16", "ready"),
         (b"ready \xff.", "text/plain; charset=punycode", "ready"),
         (b"ready \xff.", "text/plain; charset=iso-8859-12", "ready"),
     ],
 )
-def test_text_is_found_in_any_character_set(body: bytes, content_type: str, text: str) -> None:
+def test_text_is_found_in_the_charset_of_the_content_type(
+    body: bytes, content_type: str, text: str
+) -> None:
     assert text.encode() in to_utf8(body, content_type)
+
+
+def test_charset_is_not_guessed_from_the_body() -> None:
+    body = "<meta charset=koi8-r>Привет".encode("koi8-r")
+    assert to_utf8(body, "text/html") == body
+    assert to_utf8("ü".encode(), "text/html; charset=iso-8859-1").decode() == "Ã¼"
 
 
 @pytest.mark.parametrize(
