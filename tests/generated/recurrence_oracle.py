@@ -1,4 +1,4 @@
-"""Judges the alert ``unstable``, by "Unstable servers" in `docs/guides/health-checks.md`.
+"""Judges the alert ``unstable``, by "Unstable servers" in `docs/reference/health-checks.md`.
 
 - ``silent``: a server in DNS that fails 30% of its requests is in a message within six minutes.
 - ``false-alarm``: an error rate of 2% or two failures raise nothing, and a name's repeated outages

@@ -38,7 +38,7 @@ LOG_LINES_PER_CHECK = {
     "mqtt": 3,
     "dns": 0,
 }
-"""How many lines each server logs per check, as docs/guides/health-checks.md states."""
+"""How many lines each server logs per check, as docs/reference/health-checks.md states."""
 
 
 class ServiceChecker:
