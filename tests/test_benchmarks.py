@@ -9,7 +9,9 @@ import sys
 
 import pytest
 
+from tests.bench.bench_interfaces import make_table
 from tests.bench.catalog import PATH_BY_BENCHMARK
+from tests.bench.interfaces.meter import Cost
 from tests.programs import require_program
 from tests.repository import ROOT
 from tests.system.faults.network import require_namespaces
@@ -42,7 +44,7 @@ def run_command(*arguments, venv=sys.prefix):
 def measure_smallest(name):
     for program in PROGRAMS_BY_BENCHMARK.get(name, ()):
         require_program(program)
-    if name in ("clients", "hosting", "requests"):
+    if name in ("clients", "hosting", "interfaces", "requests"):
         require_namespaces()
     result = run_command(name, "--smallest", "--json")
     assert result.returncode == 0, result.stderr
@@ -64,6 +66,7 @@ def test_command_and_manual_list_every_benchmark():
         ("peer", "unknown benchmark 'peer'"),
         ("peers --rounds 0", "--rounds: must be between 1 and 10"),
         ("peers --rounds 1", "each interval needs a round"),
+        ("interfaces --rows relaod", "invalid choice: 'relaod'"),
     ],
 )
 def test_bad_input_gets_one_error(arguments, error):
@@ -77,6 +80,14 @@ def test_missing_environment_names_the_command_that_creates_it(tmp_path):
     result = run_command("peers", venv=tmp_path)
     assert result.returncode == 1
     assert result.stderr.endswith("create it: tests/run --slow --install\n")
+
+
+def test_interfaces_compares_the_cpu_time_of_client_and_daemon_together():
+    costs = {"reload": Cost(0.1, 0.4, 9.0), "healthz": Cost(0.0, 0.002, 0.0)}
+    baseline_costs = {"reload": Cost(0.5, 1.5, 1.0), "healthz": Cost(0.0, 0.0, 0.0)}
+    _, reload, healthz = make_table("6 names", costs, baseline_costs).rows
+    assert reload == ["reload", "0.100 + 0.400", "9.00 s", "0.500 + 1.500", "1.00 s", "0.25"]
+    assert healthz[-1] == ""
 
 
 @pytest.mark.long

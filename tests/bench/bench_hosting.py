@@ -28,7 +28,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple
 
 from dnslb.api.text import plural
 from dnslb.net.dns.wire import encode_query
@@ -44,6 +43,7 @@ from tests.bench.side_by_side.programs import (
     cpu_s,
     resident_mb,
 )
+from tests.bench.sizes import Size, add_size_options, selected_sizes
 from tests.system.ports import HOST
 from tests.system.reference.installation import ReferenceInstallation, reference_installation
 from tests.system.reference.name_servers import PRIMARY, SECONDARY, ZONE
@@ -52,9 +52,11 @@ from tests.system.reference.web_server import WebServer
 SMALLEST = "--names 10 --zones 10 --programs dnslb --rows kill recovery"
 ROWS = ("idle", "kill", "recovery", "limited", "application", "hang", "restart")
 PROGRAMS = ("dnslb", "powerdns", "baseline")
-DEFAULT_NAME_COUNTS = (200, 2000)
-DEFAULT_ZONE_COUNT = 1000
-NAMES_MAX = 10_000
+DEFAULT_SIZES = (
+    Size(200, zone_per_name=False),
+    Size(2000, zone_per_name=False),
+    Size(1000, zone_per_name=True),
+)
 SAMPLE_SIZE = 20
 POLL_S = 0.05
 STATUS_POLL_S = 5.0
@@ -65,14 +67,6 @@ HEALTHY_WAIT_S_MAX = 1800.0
 
 
 Address = tuple[str, int]
-
-
-class Size(NamedTuple):
-    name_count: int
-    zone_per_name: bool
-
-    def __str__(self) -> str:
-        return plural(self.name_count, "zone" if self.zone_per_name else "name")
 
 
 class DnslbOnSite:
@@ -351,9 +345,7 @@ def measure(
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    count = bounded(int, 1, NAMES_MAX)
-    parser.add_argument("--names", type=count, nargs="+", default=[], help="names in one zone")
-    parser.add_argument("--zones", type=count, nargs="+", default=[], help="zones of one name")
+    add_size_options(parser)
     parser.add_argument("--rows", nargs="*", choices=ROWS, default=ROWS)
     parser.add_argument("--programs", nargs="+", choices=PROGRAMS)
     parser.add_argument("--members", type=int, choices=(1, 3), default=1)
@@ -378,18 +370,15 @@ def run(options: argparse.Namespace) -> Iterator[Table]:
         raise UsageError("the program 'baseline' needs --baseline")
     if options.share and "limited" in options.rows:
         raise UsageError("--share needs --rows without 'limited', which has its own limit")
-    name_counts, zone_counts = options.names, options.zones
-    if not (name_counts or zone_counts):
-        name_counts, zone_counts = DEFAULT_NAME_COUNTS, [DEFAULT_ZONE_COUNT]
     # PowerDNS writes nothing, so the number of zones does not matter to it.
     writers = [program for program in programs if program != "powerdns"]
     if options.zones and not writers:
         raise UsageError("--zones needs the program 'dnslb' or 'baseline'")
-    for count in name_counts:
-        yield compare(programs, Size(count, zone_per_name=False), options)
-    if writers:
-        for count in zone_counts:
-            yield compare(writers, Size(count, zone_per_name=True), options)
+    for size in selected_sizes(options) or DEFAULT_SIZES:
+        if not size.zone_per_name:
+            yield compare(programs, size, options)
+        elif writers:
+            yield compare(writers, size, options)
 
 
 def compare(programs: Sequence[str], size: Size, options: argparse.Namespace) -> Table:

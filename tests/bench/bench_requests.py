@@ -17,10 +17,11 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 
-from tests.bench.bench_hosting import NAMES_MAX, SETTLE_S, STATUS_POLL_S, Size, Trial, open_trial
+from tests.bench.bench_hosting import SETTLE_S, STATUS_POLL_S, Trial, open_trial
 from tests.bench.options import bounded
 from tests.bench.output import Table
 from tests.bench.side_by_side.baseline import add_baseline_option
+from tests.bench.sizes import NAMES_MAX, Size
 
 SMALLEST = "--names 1"
 HEADER = ("names", "first start", "steady", "failure", "recovery", "leaves after", "returns after")

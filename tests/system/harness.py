@@ -48,12 +48,12 @@ def read_metric(port: int, name: str) -> float | None:
 class Endpoint:
     """An HTTP service that is up, down (refuses) or hanging (accepts and never responds)."""
 
-    def __init__(self, netns: NetNamespace = HOST_NETNS) -> None:
+    def __init__(self, netns: NetNamespace = HOST_NETNS, port: int = 0) -> None:
         self.netns = netns
         self._hangs = False
         self._socket: socket.socket | None = None
         self._hung_sockets: list[socket.socket] = []
-        self.port = 0
+        self.port = port
         self.up()
 
     def up(self, hangs: bool = False) -> None:
