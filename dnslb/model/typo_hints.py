@@ -58,8 +58,11 @@ _LOOKALIKE_RE = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\
 def lookalike_hint(text: str) -> str:
     """Return a hint if ``text`` has a Unicode look-alike of a space, hyphen or quote; otherwise "".
 
-    Such characters usually come from text that was pasted from a web page or a document.
+    Such characters usually come from text that was pasted from a web page or a document, as does
+    a Markdown code fence.
     """
+    if text.startswith("```"):
+        return "; the text contains a Markdown code fence, probably from copy and paste: remove it"
     match = _LOOKALIKE_RE.search(text)
     if match is None:
         return ""

@@ -481,15 +481,19 @@ class TestFile:
         ]
 
     @pytest.mark.parametrize(
-        ("content", "line"), [("port = 1234\n".encode("utf-16"), 1), (b"\xef\xbb\xbf#\n#\xff", 2)]
+        ("content", "problem"),
+        [
+            ("port = 1\n".encode("utf-16"), "dnslb.toml: contains NUL bytes"),
+            ("port = 1\n".encode("utf-16le"), "dnslb.toml: contains NUL bytes"),
+            (b"\xef\xbb\xbf#\n#\xff", "dnslb.toml:2: invalid UTF-8"),
+        ],
     )
     def test_other_encodings_are_refused(
-        self, loader: ConfigLoader, content: bytes, line: int
+        self, loader: ConfigLoader, content: bytes, problem: str
     ) -> None:
         loader.file.write_bytes(content)
-        assert loader.problems(argv=["-cfg", str(loader.file)]) == [
-            f"dnslb.toml:{line}: invalid UTF-8; save the file as UTF-8"
-        ]
+        problems = loader.problems(argv=["-cfg", str(loader.file)])
+        assert problems == [f"{problem}; save the file as UTF-8"]
 
     def test_byte_order_mark_and_windows_line_endings_are_accepted(
         self, loader: ConfigLoader

@@ -16,6 +16,8 @@ def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
         return Problem(name, read_error_text(name, reason), is_self_contained=True)
     if len(content) > bytes_max:
         return Problem(name, f"is larger than {bytes_max // 1024 // 1024} MiB")
+    if b"\0" in content:  # UTF-16 without a byte-order mark can be valid UTF-8.
+        return Problem(name, "contains NUL bytes; save the file as UTF-8")
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:

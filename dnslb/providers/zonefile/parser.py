@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, NoReturn
 from dnslb.errors import InvalidValue, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import to_address
+from dnslb.model.typo_hints import lookalike_hint
 
 INCLUDE_DEPTH_MAX = 8
 TTL_MAX = 2**31 - 1
@@ -194,7 +195,10 @@ def _scan_file(scan: _ZoneScanner, text: str) -> ZoneText:
     if scan.soa_data is None:
         if "\0" in text:
             scan.raise_utf16_error()
-        raise ProviderRefusal(f"{scan.path} has no SOA record; expected exactly one at {scan.zone}")
+        raise ProviderRefusal(
+            f"{scan.path} has no SOA record; expected exactly one at {scan.zone}"
+            f"{_unreadable_soa_hint(text)}"
+        )
     return ZoneText(
         zone=scan.zone,
         names=scan.names,
@@ -205,6 +209,14 @@ def _scan_file(scan: _ZoneScanner, text: str) -> ZoneText:
         dnssec_rtype=scan.dnssec_rtype,
         name_servers=tuple(scan.ns_hosts),
     )
+
+
+def _unreadable_soa_hint(text: str) -> str:
+    """Name a character that hides the SOA record from name servers too, or return ""."""
+    line = next((line for line in text.split("\n") if "SOA" in line.upper()), "")
+    if match := re.search(r"[\x00-\x08\x0b-\x1f]", line.removesuffix("\r")):
+        return f"; its line contains the control character {match[0]!r}"
+    return lookalike_hint(line.encode("latin-1", "replace").decode(errors="replace"))
 
 
 def parse_line(line: str, origin: str, zone: str, path: str) -> ZoneFileEntry:

@@ -66,6 +66,7 @@ def test_valid_target_lists_are_parsed(text: str, expected_targets: list[ListedT
     ("text", "expected_prefixes"),
     [
         ("", "f:1: is empty"),
+        ("```yaml\n- targets: []\n```", "f:1: invalid YAML; the text contains a Markdown code"),
         ('[{"targets": ["10.1.0', "f:1: invalid YAML"),
         ("targets: []", "f:1: expected a list of groups"),
         ('[\n {"labels": {}}]', "f:2: expected a list of groups"),
