@@ -13,6 +13,9 @@ sooner.
 Only a release by the holder ends the wait at once. A release can name a successor, which may
 acquire the Lease immediately; to all other instances it looks as if the successor already holds it.
 
+An expired Lease that no other instance took is renewed in the same term, and a released one is
+acquired in the next. Terms start at 1, because term 0 is reserved for a single instance.
+
 All times are on this instance's boot clock, and are never compared with another machine's.
 
 A process owns a Lease only if it wrote that exact content, with ``<instance-id>_<nonce>`` as the

@@ -1,8 +1,8 @@
 """Adapts pysyncobj, which dnslb uses to count votes, advance the commit index and apply entries.
 
 No other module imports pysyncobj. Its network, log, snapshots and threads are not used. Its unsound
-parts are either replaced through `EngineHooks` or never reached; `docs/internals/decisions.md`
-lists the defects and workarounds.
+parts are either replaced through `EngineHooks` or never reached. `docs/internals/decisions.md`
+names the tests that list the defects and workarounds.
 """
 
 from __future__ import annotations

@@ -1,7 +1,22 @@
-"""Regression tests for defects 10 to 18 of pysyncobj 0.3.17, as numbered in `decisions.md`.
+"""Regression tests for defects 10 to 18 of pysyncobj 0.3.17.
 
 They concern elections, snapshots, flow control and command results. Each test reproduces the
 original failure, and its docstring gives the defect's number.
+
+10. A removed member keeps starting elections. Fix: only a voter in its own latest configuration can
+    be a candidate.
+11. An old snapshot overwrites newer state. Fix: it is skipped; entries after a snapshot are kept.
+12. It floods a member that needs a snapshot. Fix: one chunk is sent at a time.
+13. It backtracks one entry per heartbeat to find the last common one. Fix: dnslb backtracks one
+    term at a time, without waiting.
+14. It splits large commands and sometimes loses the last part. Fix: commands are limited to 1 MiB;
+    dnslb splits larger ones itself.
+15. A command that raises an exception is retried forever. Fix: a refusal becomes its result,
+    and a command that cannot be decoded stops the member.
+16. A failure to save the state is only logged. Fix: it raises; pickle is never used.
+17. A reply from a removed member raises an exception. Fix: such replies are dropped.
+18. Command results get lost, and followers forward commands. Fix: each command has a ticket that
+    completes exactly once; followers reject commands.
 """
 
 from __future__ import annotations

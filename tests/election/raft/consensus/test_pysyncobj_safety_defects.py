@@ -1,7 +1,28 @@
-"""Regression tests for defects 1 to 9 of pysyncobj 0.3.17, as numbered in `decisions.md`.
+"""Regression tests for defects 1 to 9 of pysyncobj 0.3.17.
 
 They concern the safety of the log and of elections. Each test reproduces the original failure, and
-its docstring gives the defect's number. The store's tests cover 4 and 5 on real files.
+its docstring gives the defect's number. The store's tests cover 4 and 5 on real files. The
+simulator (`tests/sim`) does not detect defect 3, or a membership change before a leader's first
+entry, so only unit tests do.
+
+1. Membership can change again before the previous change is committed. Fix:
+   `RaftMember.propose_configuration` (`leadership.md` 5.0).
+2. A retransmitted shorter message removes acknowledged entries. Fix: the log is truncated only from
+   the first conflicting entry.
+3. Replies carry no term. Fix: `AppendEntriesReply` names its term, round and message, and counts
+   only in that term.
+4. A kill between writing the snapshot and the log loses entries. Fix: `leadership.md` 5.1
+   (`sqlite_store.py`).
+5. Nothing is synced to disk, and a corrupt vote is read as no vote. Fix: `leadership.md` 5.1;
+   corruption prevents startup.
+6. A snapshot's commit index also commits later entries that the leader does not have. Fix: only
+   entries matched against the leader's are committed.
+7. A restart forgets uncommitted membership changes. Fix: the latest configuration in the log
+   applies.
+8. Duplicate votes and non-voters' votes are counted. Fix: only voters count, once each.
+9. There is no pre-vote; a deposed leader does not learn of the new term and leads for another 30 s.
+   Fix: `PreVote`, `PreVoteReply`, `StaleTermMessage`; a leader without a majority steps down after
+   the longest election timeout.
 """
 
 from __future__ import annotations
