@@ -6,11 +6,11 @@ uncertain. Each wait cites its row in the table of obstacles in `docs/internals/
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from tests.generated.blind_spots import Cause, Periods
+from tests.generated.check_times import CheckTimes
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.ipv4_rules import ipv4_replaced_from
 from tests.generated.ipv6_rules import LAST_IPV6_WAIT_S, dual_stack_targets, may_wait_until
@@ -33,10 +33,6 @@ AGENT_SYNC_INTERVAL_S = 10
 
 Row: "the first round of checks".
 """
-FEW_CHECKS_MAX = 10
-"""A server with more HTTP checks is judged by a sample of them."""
-FIRST_CHECK_GAP_S = 0.6
-"""The time between a server's first website checks. Row: "the first round of checks"."""
 GATE_ALERT_S = 30
 """Row: "the first round of checks"."""
 SOURCE_LAG_S = {"file": 3, "nodes": 2, "service": 2, "host": 8, "srv": 8}
@@ -46,14 +42,6 @@ DNS_SOURCE_REMOVAL_S = 100
 
 Row: "a DNS source no longer returns an address".
 """
-
-
-def _has_default_url_interval(balancer: Balancer) -> bool:
-    """Return whether a name has URL checks of its own. Those without a path are shared."""
-    name = balancer.name
-    is_edited = any(entry.check_revision for entry in balancer.entries_by_server.values())
-    has_own_checks = name.is_discovered or (is_edited and name.source != "cname")
-    return name.check in ("http", "https") and has_own_checks and not name.interval
 
 
 @dataclass
@@ -113,8 +101,7 @@ class ExpectationModel:
         """When an outdated leader reloaded each name. `up-after` and `down-after` start then."""
         self.undamped_from: dict[str, float] = {}
         """Since when each name has certainly had no stable address, by `CapacityOracle`."""
-        self._page_interval_by_server: dict[int, float] = {}
-        self._url_count_by_server = Counter[int]()
+        self._check_times = CheckTimes(truth)
         self._has_any_server_timed_out = False
         self._all_down_until: dict[str, float] = {}
 
@@ -162,7 +149,7 @@ class ExpectationModel:
     def update_bounds(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
         truth, now = self.truth, self.truth.now()
-        self._count_names_per_server()
+        self._check_times = CheckTimes(truth)
         self._has_any_server_timed_out |= any(server.times_out for server in truth.servers.values())
         bounds_by_name = {fqdn: self.bounds(lb) for fqdn, lb in truth.balancers_by_name.items()}
         for fqdn, balancer in truth.balancers_by_name.items():
@@ -177,44 +164,10 @@ class ExpectationModel:
 
     # ---------------------------------------------------------------------------------- detection
 
-    def page_interval_s(self, balancer: Balancer, server: int) -> float:
-        return balancer.name.interval or self._page_interval_by_server.get(server, 10)
-
-    def _count_names_per_server(self) -> None:
-        """HTTP checks slow down so that a server gets at most one request per second."""
-        requests_by_server = Counter[int]()
-        self._url_count_by_server = Counter()
-        for balancer in (
-            provider_copy.balancer for provider_copy in self.truth.copies_by_key.values()
-        ):
-            if balancer.uses_auto_check:
-                for server in balancer.entries_by_server:
-                    requests_by_server[server] += 2 if balancer.name.check == "bare-options" else 1
-            elif _has_default_url_interval(balancer):
-                self._url_count_by_server.update(balancer.entries_by_server.keys())
-        for server, count in self._url_count_by_server.items():
-            requests_by_server[server] += count if count > 1 else 0
-        self._page_interval_by_server = {
-            server: max(10, 2 * count) for server, count in requests_by_server.items()
-        }
-
-    def _url_interval_s(self, balancer: Balancer, server: int) -> float:
-        """Return the interval of a check that is written as a URL."""
-        if not _has_default_url_interval(balancer) or self._url_count_by_server[server] < 2:
-            return balancer.name.interval or 1
-        page_interval_s = self._page_interval_by_server[server]
-        return page_interval_s if page_interval_s > 2 * FEW_CHECKS_MAX else page_interval_s / 2
-
-    def _is_checked_as_website(self, balancer: Balancer, server: int) -> bool:
-        is_paced = _has_default_url_interval(balancer)
-        is_one_of_many = is_paced and self._url_interval_s(balancer, server) > FEW_CHECKS_MAX
-        return balancer.uses_auto_check or is_one_of_many
-
     @property
     def first_check_round_s(self) -> float:
         """The time for the first check of every page. Row: "the first round of checks"."""
-        request_count = max(self._page_interval_by_server.values(), default=0) / 2
-        spread_s = request_count * FIRST_CHECK_GAP_S
+        spread_s = self._check_times.first_round_s
         return spread_s + (12 if spread_s and self._has_any_server_timed_out else 0)
 
     @property
@@ -228,12 +181,7 @@ class ExpectationModel:
 
         Row: "checks have not failed often enough".
         """
-        server = self.truth.servers[server_id]
-        if not self._is_checked_as_website(balancer, server_id):
-            return self._url_interval_s(balancer, server_id) + (3 if server.times_out else 1.5)
-        if server.state in ("refused", "timeout"):
-            return 4
-        return self.page_interval_s(balancer, server_id) + 12
+        return self._check_times.detection_s(balancer, server_id)
 
     def first_known_from(self, balancer: Balancer) -> float:
         """Return when a name can be known. Row: "a discovered name has never been looked up"."""
@@ -258,10 +206,9 @@ class ExpectationModel:
         return round_count * AGENT_SYNC_INTERVAL_S
 
     def check_interval_s(self, balancer: Balancer) -> float:
-        if not balancer.uses_auto_check:
-            intervals_s = (self._url_interval_s(balancer, s) for s in balancer.entries_by_server)
-            return max(intervals_s, default=balancer.name.interval or 1)
-        return max(self.page_interval_s(balancer, server) for server in balancer.entries_by_server)
+        """Return the longest time between two regular checks of any of a name's addresses."""
+        servers = balancer.entries_by_server
+        return max(self._check_times.interval_s(balancer, server) for server in servers)
 
     def _record_passed_checks(self, balancer: Balancer) -> None:
         has_failed_server = any(

@@ -42,6 +42,7 @@ ORACLE_MODULES = (
     "recovery_model",
     "escalations",
     "expectations",
+    "check_times",
     "obstacles",
     "write_times",
     "blind_spots",
