@@ -151,7 +151,8 @@ def _render_load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
     groups = [named_servers.inventory(truth.scenario)] if truth.scenario.names_servers else []
     for fqdn, balancer in truth.balancers_by_name.items():
         if not balancer.name.is_discovered:
-            settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
+            settings = _endpoint_settings(truth.scenario, balancer, directory)
+            settings |= _policy_settings(balancer.name)
             if balancer.name.source in ("static", "table"):
                 settings["endpoints"] = _grouped_endpoints(truth.scenario, balancer, groups)
             text += f'[lb."{fqdn}"]\n{render_toml(settings)}'
@@ -168,7 +169,9 @@ def _grouped_endpoints(
 ) -> list[object]:
     """Return a name's endpoints with a group for the named ones, which is added if it is new."""
     group: dict[str, list[object]] = {}
-    for entry, endpoint in zip(balancer.listed_entries, _listed_endpoints(balancer), strict=True):
+    for entry, endpoint in zip(
+        balancer.listed_entries, _listed_endpoints(scenario, balancer), strict=True
+    ):
         group.setdefault(named_servers.machine_name(scenario, entry.server), []).append(endpoint)
     unnamed = group.pop("", [])
     if not group:
@@ -193,7 +196,9 @@ def _policy_settings(name: Name) -> dict[str, object]:
     return {key: value for key, value in options.items() if value}
 
 
-def _endpoint_settings(balancer: Balancer, directory: Path) -> dict[str, object]:
+def _endpoint_settings(
+    scenario: Scenario, balancer: Balancer, directory: Path
+) -> dict[str, object]:
     name = balancer.name
     check_query = f"check={name.check}:80&kubeconfig={directory}/kubeconfig"
     match name.source:
@@ -211,17 +216,24 @@ def _endpoint_settings(balancer: Balancer, directory: Path) -> dict[str, object]
             labels = (name.label.replace(".", "-"), "empty")
             sources = [f"k8s://shop/services/{label}?{check_query}" for label in labels]
         case _:
-            return {"endpoints": _listed_endpoints(balancer)}
+            return {"endpoints": _listed_endpoints(scenario, balancer)}
     return {"endpoints-from": sources if name.empty_source else sources[0]}
 
 
-def _listed_endpoints(balancer: Balancer) -> list[object]:
-    name, endpoints = balancer.name, []
+def _listed_endpoints(scenario: Scenario, balancer: Balancer) -> list[object]:
+    name = balancer.name
+    standby_machines = {
+        named_servers.machine_name(scenario, entry.server)
+        for entry in balancer.listed_entries
+        if entry.priority
+    } - {""}
+    endpoints = []
     for entry in balancer.listed_entries:
         table: dict[str, object] = {"monitor": entry_check_url(balancer, entry)}
         if name.source == "table":
             table["address"] = entry.value
-        if entry.priority:
+        # Without a priority of its own, an endpoint would get that of its machine's standby.
+        if entry.priority or named_servers.machine_name(scenario, entry.server) in standby_machines:
             table["priority"] = entry.priority
         if entry.site:
             table["site"] = entry.site
