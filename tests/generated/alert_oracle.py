@@ -489,7 +489,7 @@ class AlertOracle:
             return alert["subject"] in self._truth.crash_loops.members(slack_s)
         is_about_disk = alert["kind"] == "state-directory"  # Its subject is a path.
         copies = list(self._truth.all_copies) if is_about_disk else self.copies_of(alert)
-        if alert["kind"] == "released" and any(map(self._is_stranded, copies)):
+        if alert["kind"] == "released" and any(map(self.is_stranded, copies)):
             return True
         is_about_health = alert["kind"] in ("all-down", "outage", "failover-blocked")
         if is_about_health and all(map(self._service.must_not_page, copies)):
@@ -514,7 +514,7 @@ class AlertOracle:
         is_most_of_ipv4 = 2 * sum(e.is_ipv4 for e in lost) > sum(e.is_ipv4 for e in entries)
         return is_most_of_ipv4 or 2 * len(lost) > len(entries)
 
-    def _is_stranded(self, copy: ProviderCopy) -> bool:
+    def is_stranded(self, copy: ProviderCopy) -> bool:
         """Return whether a rival claims an undeclared name whose addresses in DNS are all down.
 
         See `votes.md` 3.19.

@@ -221,6 +221,8 @@ class GroundTruth:
         self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""
         self.logged_alerts: list[LoggedAlert] = []
+        self.critical_update_times: dict[str, float] = {}
+        """By kind, when a member last logged that an alert has changed and is critical."""
         self.outdated_member = ""
         """The member whose file a rollout has not reached yet."""
         self.outdated_names: set[str] = set()

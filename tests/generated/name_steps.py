@@ -9,6 +9,8 @@ from tests.generated.declarations import entries_by_kind, largest_team, source_k
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S
 from tests.generated.ground_truth import Balancer, ServerEntry
 from tests.generated.name_oracle import RESERVATION_S, NameOracle
+from tests.generated.obstacles import Obstacle
+from tests.generated.oracle import ZONE_READ_INTERVAL_S
 from tests.generated.scenario import FOREIGN_ADDRESS, HTTP_CHECKS, Name, Step
 
 if TYPE_CHECKING:
@@ -220,6 +222,9 @@ class NameSteps:
         # A write that is under way could not be told from one that dnslb must not make.
         await self._apply_truth_and_advance(release.may_change_until - self._truth.now())
         if not self.oracle.may_be_deleting(release):
+            if self._runner.alert_oracle.is_stranded(release.copy):
+                obstacles = self._runner.oracle.obstacle_tracker
+                obstacles.record_obstacle(Obstacle.UNSEEN_EDIT, release.copy, ZONE_READ_INTERVAL_S)
             self._runner.log(f"EDIT: {release.copy.key} -> {FOREIGN_ADDRESS}")
             self._runner.installation.edit(step.target, provider, {FOREIGN_ADDRESS})
             self.oracle.on_seized(release.copy)

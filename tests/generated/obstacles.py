@@ -55,6 +55,7 @@ class Obstacle(Enum):
     )
     REFUSED = "the provider refuses the withdrawal itself", f"{_ERROR_KINDS} {_BLOCKED_KIND}"
     NAME_SERVER = "a name server does not apply the change", _BLOCKED_KIND
+    UNSEEN_EDIT = "another tool makes any other edit", "released"
     PAUSE = "`force-up`, a pause", ""
 
     def __init__(self, row: str, alert_kinds: str) -> None:

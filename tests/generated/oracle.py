@@ -689,13 +689,16 @@ class Oracle:
             start_by_discrepancy |= {
                 ("missing", value): bounds.required_from[value] for value in missing_values
             }
+        refused_values = self.ground_truth.faults_by_provider[copy.provider].refused_values
         for (rule, value), due_from in start_by_discrepancy.items():
             if due_from == NEVER:
                 continue
             if rule == "stuck" and self._has_to_stay(copy, bounds, published_values, value):
                 history.excused_at_by_address[value] = now
-            elif value in self.ground_truth.faults_by_provider[copy.provider].refused_values:
-                continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
+            elif value in refused_values:
+                # Row: "the provider refuses the withdrawal itself, or every replacement".
+                if bounds.required_from.keys() <= refused_values - published_values:
+                    self.obstacle_tracker.record_obstacle(Obstacle.REFUSED, copy)
             elif now > self._change_deadline(copy, rule, value, due_from):
                 ideal_text = format_values(bounds.ideal_values)
                 text = f"{copy.key} has {format_values(published_values)} instead of {ideal_text}"

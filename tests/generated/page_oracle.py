@@ -266,6 +266,9 @@ class PageOracle:
         is_delayed = page.due_from < page.sent_at
         families = page.families or (self._seen_at_by_family if is_delayed else ())
         times = [self._seen_at_by_family.get(family, LONG_AGO) for family in families]
+        # A warning that keeps becoming critical for a moment is logged as an update.
+        update_times = self._truth.critical_update_times
+        times += [at for kind, at in update_times.items() if family_of(kind) in families]
         if page.families & {"raft-no-leader", "kubernetes"}:
             times.append(self._model.member_absent_at)  # An isolated member's status is unseen.
         window_start = page.due_from - PAGE_DEADLINE_S - POLL_INTERVAL_S - self._slack_s

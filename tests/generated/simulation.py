@@ -370,6 +370,8 @@ class _LogHandler(logging.Handler):
             self._truth.alert_logged_at = self._truth.now()
             sentence = record.getMessage().partition(": ")[2]
             self._record_alert(vars(record).get("fields", {}), sentence)
+        elif record.levelno >= logging.ERROR and record.getMessage().startswith("alert updated"):
+            self._truth.critical_update_times[vars(record)["fields"]["kind"]] = self._truth.now()
         if record.exc_info:
             self.internal_error = self.internal_error or self.format(record)
 
