@@ -15,6 +15,7 @@ from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.autodns.account_alerts import fetch_password_expiry
 from tests.doubles.autodns.server import PASSWORD, USER
+from tests.generated.io_doubles import run_without_thread
 from tests.providers.alert_recorder import AlertRecorder
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness, address_rrset
 
@@ -103,9 +104,10 @@ async def test_a_changed_password_is_used_after_a_reload(autodns_harness: AutoDn
 
 
 async def test_changed_password_file_is_picked_up_without_reload(
-    autodns_harness: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This also holds if the file changes some time after the password at AutoDNS."""
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_without_thread)
     password_cell, recorder, zones_changed = ["old"], AlertRecorder(), trio.Event()
 
     class FakeZoneListener:

@@ -291,7 +291,9 @@ def test_scheduled_maintenance_runs_only_after_a_successful_drain(tmp_path: Path
 
 def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
     script = code_blocks("docs/guides/servers.md", "sh")[0]
-    script = script.replace("--timeout 60", "--timeout 1")
+    # Only the wait that has to fail is shortened, because a slow machine needs time for the other.
+    timeout_s = '$([ "$server" = web2 ] && echo 1 || echo 60)'
+    script = script.replace("--timeout 60", f"--timeout {timeout_s}")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
     with instance.config.open("a") as config:
         config.write("[servers.web]\n")
