@@ -25,7 +25,7 @@ _WAIT_S_MAX = 3.0
 
 
 class StoredChecks(NamedTuple):
-    """What the running daemon reports about its auto-detected checks."""
+    """The running daemon's auto-detected checks, and their failures."""
 
     checks: dict[str, AutoCheck]
     """The website checks that apply to the configuration, by name."""

@@ -91,7 +91,7 @@ async def test_address_that_the_daemon_has_down_does_not_pass(run):
     [failure] = summary.failures
     assert str(failure) == (
         "127.0.0.1: the running daemon has it down (HTTP 502 for OPTIONS /), although it has "
-        "passed a single check here"
+        f"passed a single check here; run dnslbctl why {NAME}"
     )
     assert len((await run(REFUSED, REFUSED, HTTPS, down=down)).failures) == 2
 
