@@ -44,7 +44,7 @@ class AlertKey(NamedTuple):
 
     @property
     def qualifier(self) -> str:
-        """What `qualified` has added to the subject; otherwise ""."""
+        """The part of the subject that `qualified` has added; otherwise ""."""
         return self.subject.removesuffix(")").partition(" (")[2]
 
     @property
