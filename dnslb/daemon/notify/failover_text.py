@@ -63,14 +63,27 @@ def failure_verb(failures: Sequence[Move]) -> str:
 def describe_return(returns: Sequence[Move], status: Status, family_note: str = "") -> str:
     """Say where recovered addresses are now, such as "back in 3 names"."""
     views = status.loadbalancers
-    text = f"up again{family_note}"
-    if published := [m for m in returns if m.address in (views[m.name].published or ())]:
-        # A name that has gone down since keeps the address only as a last resort.
-        serving = [m for m in published if m.address not in views[m.name].down_since]
-        text = f"back{family_note} in {describe_names(_names(serving or published))}"
-    if cause := describe_cause(returns):
-        text += f" after a failure{cause}"
-    return text if published else f"{text}, but not in DNS"
+    cause = describe_cause(returns)
+    failure_note = cause and f" after a failure{cause}"
+    published = [m for m in returns if m.address in (views[m.name].published or ())]
+    if not published:
+        return f"up again{family_note}{failure_note}, but not in DNS"
+    # A name that has gone down since keeps the address only as a last resort.
+    serving = [m for m in published if m.address not in views[m.name].down_since]
+    text = f"back{family_note} in {describe_names(_names(serving or published))}{failure_note}"
+    if not serving:
+        return f"{text}, but down again"
+    if absent_names := _names_without(serving, status):
+        return f"{text}, but still out of {describe_names(absent_names)}"
+    return text
+
+
+def _names_without(returns: Sequence[Move], status: Status) -> set[str]:
+    """Return the other names from which a failure still keeps one of the recovered addresses."""
+    addresses = {move.address for move in returns}
+    views = (view for view in status.loadbalancers.values() if view.published is not None)
+    names = {view.name for view in views if not addresses.isdisjoint(view.withdrawn_as_down)}
+    return names.difference(move.name for move in returns)
 
 
 def _labels(moves: Sequence[Move], status: Status) -> list[str]:
