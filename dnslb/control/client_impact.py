@@ -15,7 +15,7 @@ from dnslb.api.server_names import (
 )
 from dnslb.api.text import join_limited, plural
 from dnslb.model.views.ipv4_loss import describe_ipv4_effect
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import LoadBalancerView, Status, StatusAlert
 from dnslb.model.votes.health import DOWN
 
 _SHOWN_MAX = 3
@@ -31,9 +31,14 @@ def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages
     if possible_effect := next(_describe_possible_effects(status), None):
         return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
     text = "none known: no address in DNS fails a check"
-    if any(a.severity != "info" and entry_of(a.kind).stops_failover for a in status.attention):
+    if any(map(_may_stop_failover, status.attention)):
         text += ", but a server that fails now may not be withdrawn"
     return {"level": "none", "sentence": text}
+
+
+def _may_stop_failover(alert: StatusAlert) -> bool:
+    is_obstacle = entry_of(alert.kind).stops_failover and not alert.facts.allows_failover
+    return is_obstacle and alert.severity != "info"
 
 
 def _names_with_verb(names: Sequence[str], verb: str, plural_form: str) -> str:

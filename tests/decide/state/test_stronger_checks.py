@@ -2,6 +2,7 @@
 
 import pytest
 
+from dnslb.control.client_impact import client_impact
 from dnslb.decide import check_detection
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
@@ -126,6 +127,8 @@ def test_application_behind_a_rejected_certificate_is_checked_with_a_warning(res
     [warning] = warnings(sim)
     assert f"without verifying the certificate of {A}, {B} (" in warning.sentence
     assert "ca = " in warning.next
+    impact = client_impact(sim.status, {"names": 0, "of": []})
+    assert impact["sentence"] == "none known: no address in DNS fails a check"
     respond(sim, (f"{responses[0][:-3]}502", responses[1]), responses, 5)
     assert sim.dns(WWW) == (B,)
 

@@ -16,7 +16,6 @@ from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import UnsafePlan
 from dnslb.decide.check_detection import DetectionProblem
 from dnslb.decide.health.failure_clocks import FailureClocks, Interruption
-from dnslb.decide.status.alerts.balancers import check_detection_alert
 from dnslb.decide.status.alerts.changes import (
     held_change_alerts,
     leader_lacks_endpoints_alert,
@@ -28,7 +27,7 @@ from dnslb.decide.status.alerts.zones import (
     zone_failure_alerts,
     zone_lookup_alerts,
 )
-from dnslb.decide.status.detection_text import describe_detection_problem
+from dnslb.decide.status.detection_text import check_detection_alert
 from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import RATE_LIMIT_BLOCK_TEXT, describe_write_block
@@ -141,8 +140,7 @@ class FailoverAlertBuilder:
             yield from propagation_alerts(zone, self.zones, outdated_only=True)
         is_unproven = any(map(settings.by_name[name].auto_checks.is_unproven, finding.addresses))
         if is_unproven and (problem := self.detection_problems.get(name)):
-            texts = describe_detection_problem(name, problem, settings.server_by_address)
-            yield check_detection_alert(name, *texts)
+            yield check_detection_alert(name, problem, settings.server_by_address)
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
             yield from self._write_failure_causes(name, zone, held_changes)
         view = self.context.balancers[name].view
