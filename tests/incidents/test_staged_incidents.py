@@ -749,7 +749,7 @@ def test_overload_of_shared_servers_is_one_page_even_if_it_becomes_an_outage():
 
 
 @pytest.mark.parametrize(
-    ("name_count", "text"), [(2, "Few working servers"), (12, "2 of 3 servers")]
+    ("name_count", "text"), [(2, "Too few working servers"), (12, "2 of 3 servers")]
 )
 def test_second_failed_server_of_three_is_one_warning_for_all_names(name_count, text):
     names = (f"n{i}.example.org" for i in range(name_count))

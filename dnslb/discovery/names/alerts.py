@@ -132,8 +132,8 @@ def _advice_for(refusal: Refusal) -> str:
         )
     if refusal.kind == "taken-by-file":
         return (
-            f"remove the name from the {object_kind}; to share it, put that namespace in the label "
-            "namespace of the targets file's groups"
+            f"remove the name from the {object_kind}; to share it, set the label "
+            f'"namespace" of the targets file\'s groups to the namespace of the {object_kind}'
         )
     if refusal.kind == "taken":
         return (

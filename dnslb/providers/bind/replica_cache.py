@@ -52,8 +52,9 @@ class ReplicaCacheDetector:
         except ProviderError as error:
             reason = str(error)
         log.warning(
-            "could not read version.bind, so dnslb allows %d s for the caches of PowerDNS: %s",
-            POWERDNS_CACHE_S,
+            "cannot read version.bind (%s); in case the server is PowerDNS, dnslb allows its "
+            "replicas %d s to drop replaced records from their caches",
             reason,
+            POWERDNS_CACHE_S,
         )
         return True

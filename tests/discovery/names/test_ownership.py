@@ -105,7 +105,7 @@ def test_namespace_cannot_join_a_name_that_a_file_serves(file_objects):
     assert table.admit([SHOP], file_objects, published={WEB: {IP_A}}) == {""}
     (problem,) = refusal_problems(table.admission.refusals).values()
     assert f"cannot declare {WEB}: that name belongs to a targets file" in problem.sentence
-    assert "label namespace" in problem.step
+    assert 'set the label "namespace"' in problem.step
     assert "belongs to a targets file" in refusal_report(table.admission.refusals[0]).text
     assert table.admit([SHOP], [IN_FILE._replace(namespace="shop")]) == {"shop"}
     assert not table.admission.refusals

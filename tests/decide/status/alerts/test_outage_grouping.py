@@ -406,7 +406,7 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
     ]
     fail_endpoints(sim, "192.0.2.2")
     failure_text = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
-    loss = "Few working servers remain for api.example.org and www.example.org"
+    loss = "Too few working servers remain for api.example.org and www.example.org"
     assert outage_details(sim) == [f"{failure_text} and were withdrawn from DNS. {loss}. {cause}"]
     assert {alert.kind for alert in sim.status.attention if alert.part_of} == {
         "degraded",

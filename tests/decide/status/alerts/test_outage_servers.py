@@ -103,7 +103,7 @@ def test_broken_websites_are_not_blamed_on_servers_that_work(broken_count: int, 
     (alert,) = outages(sim)
     assert alert.sentence.startswith(f"{names} down on web1 (192.0.2.1, 2001:db8::1), web2 (")
     assert alert.sentence.endswith(
-        "in DNS as a last resort. Other names passed their last check on web1, web2 and web3. "
+        "in DNS as a last resort. Other names still count as healthy on web1, web2 and web3. "
         "Last check of 192.0.2.1: HTTP 502"
     )
     assert alert.next == "dnslbctl why s0.example.org"
@@ -115,7 +115,7 @@ def test_names_of_unknown_health_do_not_count_as_working() -> None:
     sim = healthy_websites(2)
     sim.break_websites([0], WEB1 + WEB2 + WEB3)
     sim.vote_all(dict.fromkeys(WEB1, "unknown"))
-    assert "Other names passed their last check on web2 and web3" in outages(sim)[0].sentence
+    assert "Other names still count as healthy on web2 and web3" in outages(sim)[0].sentence
 
 
 def test_partly_failed_server_is_reported_with_the_error_of_a_real_check() -> None:

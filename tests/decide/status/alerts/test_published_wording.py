@@ -64,7 +64,8 @@ def test_address_that_several_names_never_published_is_reported_with_the_names()
     assert outage_texts(sim) == [
         (
             "192.0.2.1 in lb0.example.org and lb1.example.org has been down since checks began "
-            "and is not in DNS. Few working servers remain for lb0.example.org and lb1.example.org"
+            "and is not in DNS. Too few working servers remain for lb0.example.org and "
+            "lb1.example.org"
         )
     ]
 

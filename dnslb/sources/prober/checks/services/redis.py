@@ -80,7 +80,8 @@ async def _identify_primary(session: Session) -> CheckResult:
     line = await _send_cmd(session, b"INFO")
     if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
         return _unavailable_result(line) or tolerated_error(
-            f"{_format_error_reply(session, line)}; without INFO, a second primary is published too"
+            f"{_format_error_reply(session, line)}; allow INFO, or a second primary is "
+            "published too"
         )
     info = await session.read(int(length_match[1]))
     numbers = {name.decode(): int(value) for name, value in _INFO_NUMBER_RE.findall(info)}

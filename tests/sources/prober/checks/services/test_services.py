@@ -297,7 +297,7 @@ PRIMARY_EXCHANGE = (*PRIMARY_PREAMBLE, redis_info(""))
             "never promoted",
         ),
         (redis_info("redis_version:7.0.15 cluster_enabled:1"), "success"),
-        (b"-NOPERM no\r\n", '"NOPERM no"; without INFO, a second primary is published too'),
+        (b"-NOPERM no\r\n", '"NOPERM no"; allow INFO, or a second primary is published too'),
     ],
     ids=["6-started", "6-promoted", "7-promoted", "7-restarted", "cluster", "refused"],
 )
