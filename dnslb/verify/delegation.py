@@ -74,7 +74,7 @@ class _Finding(NamedTuple):
 
 @dataclass(slots=True)
 class _Zone:
-    """What this process knows about one zone."""
+    """This process's findings about one zone."""
 
     name: str
     records: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)

@@ -47,7 +47,7 @@ async def query_name_server(address: str, question: Question) -> DnsResponse | N
 
 
 class Referral(NamedTuple):
-    """What the closest parent zone returns for a zone."""
+    """The closest parent zone's response for a zone."""
 
     parent: str
     hosts: frozenset[str] = frozenset()

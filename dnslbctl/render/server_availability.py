@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class _Mark(NamedTuple):
-    """How a bar shows one state."""
+    """The appearance of one state in a bar."""
 
     unicode: str
     ascii: str

@@ -54,7 +54,7 @@ log = logging.getLogger("dnslb.alerts")
 
 @dataclass(slots=True)
 class _LoggedAlert:
-    """What the line that ends a firing alert needs to know."""
+    """The details of a firing alert that are needed to log its end."""
 
     alert: StatusAlert
     """The alert as it was last logged."""

@@ -50,7 +50,7 @@ class _Reading(NamedTuple):
 
 @dataclass(slots=True)
 class Comparison:
-    """What the reads of one name's records have shown."""
+    """The results of reading one name's records."""
 
     steered: SteeredName
     is_applied: bool | None = None

@@ -13,7 +13,7 @@ NOT_APPLIED_WARNING_S = 300.0
 
 
 class Difference(NamedTuple):
-    """Why a name whose answers may be right is not verified."""
+    """The reason why a name whose answers may be right is not verified."""
 
     cause: str
     next_step: str = ""

@@ -32,7 +32,7 @@ UNCHECKED_TEXT = "the leader has not reported a check of this name"
 
 @dataclass(slots=True)
 class NameHistory:
-    """What the queries for one steered name have shown."""
+    """The results of the queries for one steered name."""
 
     state: SteeringState = "unverified"
     sentence: str = UNCHECKED_TEXT

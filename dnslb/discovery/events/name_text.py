@@ -64,7 +64,7 @@ _RIVAL_NOTE = (
 
 
 class NameContext(NamedTuple):
-    """What a team must know about a load balancer, beyond its view."""
+    """The facts that a team needs about a load balancer, beyond its view."""
 
     withdrawn: frozenset[str]
     """The failed addresses that were seen to leave DNS because of their current failure."""

@@ -22,7 +22,7 @@ class Message(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """Why a URL is refused, or a message was not accepted."""
+    """The reason why a URL is refused, or a message was not accepted."""
 
     reason: str
     """The reason, worded to follow the receiver's name in a sentence. It has no part of the URL."""

@@ -34,7 +34,7 @@ class NameRecord:
 
 
 class NameContents(NamedTuple):
-    """What a provider has at one name."""
+    """A provider's records at one name."""
 
     records: Sequence[NameRecord]
     other_rtypes: frozenset[str]

@@ -12,7 +12,7 @@ from dnslbctl.text.output import Line, count, record_value, sanitize
 
 
 class EndpointScope(NamedTuple):
-    """What a command that was started on one endpoint can apply to."""
+    """A possible scope of a command that was started on one endpoint."""
 
     subject: str = ""
     """The endpoint, or "site:NAME"."""

@@ -13,7 +13,7 @@ from dnslb.model.views.status import LoadBalancerView, Status
 
 
 class Excuse(Enum):
-    """Why ``clear --wait`` does not wait for a server in one of its names."""
+    """The reason why ``clear --wait`` does not wait for a server in one of its names."""
 
     HAS_ENOUGH = auto()
     FAILS_EVERYWHERE = auto()

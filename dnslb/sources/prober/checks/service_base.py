@@ -160,7 +160,7 @@ class ServerStates:
 
 
 class ServiceContext(NamedTuple):
-    """What a service check or a DNS check needs besides its monitor; see `CheckContext`."""
+    """The inputs of a service check or a DNS check besides its monitor; see `CheckContext`."""
 
     states: ServerStates
     names: Collection[str]
