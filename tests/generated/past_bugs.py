@@ -1114,4 +1114,40 @@ REGRESSION_SCENARIOS = {
         (START_STEP, fail(1, 0), fail(2, 20), Step("recover", 1, wait=130)),
         warns_below=True,
     ),
+    "the only healthy address is of the other family, and is refused": Scenario(
+        1,
+        www_names(1),
+        (
+            START_STEP,
+            Step("refuse", 2, WWW, wait=0),
+            Step("replace", target=WWW, how="2"),
+            fail(1, 60),
+        ),
+        provider="exec",
+        ipv6=(2,),
+    ),
+    "an edit of a stranded name ends its page at the next read": Scenario(
+        1,
+        (
+            Name("a.apps", (1,), source="ingress", check="http"),
+            Name("b.apps", (2,), source="ingress", check="http"),
+            Name("c.apps", (3,), source="ingress", check="http", team="blog"),
+        ),
+        (
+            START_STEP,
+            Step("copy_names", target="a.apps.example.org", wait=0),
+            fail(1, 10),
+            Step("undeclare", target="a.apps.example.org", wait=15),
+            Step("seize", target="a.apps.example.org", wait=0),
+            Step("wait", wait=400),
+        ),
+        provider="exec",
+    ),
+    "a standby's machine has an address of the primary": Scenario(
+        197,
+        www_names(2, 3, standby=(1,), source="table", check="http"),
+        (fail(3, 0), Step("start", wait=30)),
+        ipv6=(2,),
+        names_servers=True,
+    ),
 }
