@@ -1143,6 +1143,11 @@ REGRESSION_SCENARIOS = {
         ),
         provider="exec",
     ),
+    "ten URL checks of a port fail over one by one": Scenario(
+        1,
+        tuple(Name(f"n{i}.apps", (1, 2), source="targets", check="http") for i in range(10)),
+        (Step("start", wait=30), Step("fail", 1, how="error", wait=20)),
+    ),
     "a standby's machine has an address of the primary": Scenario(
         197,
         www_names(2, 3, standby=(1,), source="table", check="http"),

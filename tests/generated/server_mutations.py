@@ -52,6 +52,9 @@ MUTATIONS = {
     "a dual-stack primary stays active without IPv4": Mutation(
         "dnslb.decide.selection.inputs.skipped_priorities", lambda _: set(), "stuck"
     ),
+    "ten URL checks of a port fail over one by one": Mutation(
+        "dnslb.sources.prober.scheduling.rechecks.NEXT_URL_COUNT", 0, "stuck"
+    ),
     "a reboot pages for a remembered failure": Mutation(
         "dnslb.model.state.stored_failures.StoredTimer.downtime_s", lambda *_: 0.0, "false-alarm"
     ),
