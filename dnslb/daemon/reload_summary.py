@@ -109,14 +109,19 @@ def _compare_names(old: Config, new: Config) -> dict[str, int]:
     kept_names = old_names.keys() & new_names.keys()
     return {
         "added": len(new_names) - len(kept_names),
-        "changed": sum(old_names[name] != new_names[name] for name in kept_names),
+        "changed": sum(_differ(old_names[name], new_names[name]) for name in kept_names),
         "removed": len(old_names) - len(kept_names),
     }
 
 
 def _lbs_by_dns_name(config: Config) -> dict[str, list[LoadBalancer]]:
-    """Return the load balancers without their servers' names, which change no record or check."""
-    return group_pairs(
-        (plain_name(lb.name), replace(lb, server_names=()) if lb.server_names else lb)
-        for lb in config.loadbalancers
-    )
+    return group_pairs((plain_name(lb.name), lb) for lb in config.loadbalancers)
+
+
+def _differ(old_lbs: list[LoadBalancer], new_lbs: list[LoadBalancer]) -> bool:
+    """Compare load balancers without their servers' names, which change no record or check."""
+
+    def without_names(lbs: list[LoadBalancer]) -> list[LoadBalancer]:
+        return [replace(lb, server_names=()) for lb in lbs]
+
+    return old_lbs != new_lbs and without_names(old_lbs) != without_names(new_lbs)

@@ -62,6 +62,13 @@ class _Item(NamedTuple):
     """Whether ``[servers]`` supplies the check, and not only the address."""
 
 
+class _DerivedTable(NamedTuple):
+    """An endpoint that a reference makes of a server's entry. Load balancers share the table."""
+
+    table: dict[str, object]
+    server: str
+
+
 @dataclass(frozen=True, slots=True)
 class _ExpandedOrigin:
     """Locates each item of an expanded list where the operator wrote it."""
@@ -95,6 +102,7 @@ class ServerExpander:
     problems: ProblemCollector
     document: TomlDocument | None = None
     _entries_by_reference: dict[str, list[ServerEntry]] = field(default_factory=dict)
+    _tables_by_reference: dict[str, list[_DerivedTable]] = field(default_factory=dict)
     _errors_by_unknown_name: dict[str, Problem] = field(default_factory=dict)
     _fallback_count: int = 0
 
@@ -175,16 +183,13 @@ class ServerExpander:
                 _Item(e.value, e.origin, e.position, e.server, has_servers_check=True)
                 for e in entries
             ]
-        _validate(reference, entries)
-        # A server's checks of one address become equal once a URL replaces them.
-        distinct_items = {
-            repr(sorted(table.items())): _Item(
-                table, origin, position, entry.server, has_servers_check=not reference.url
-            )
-            for entry in entries
-            for table in _derive_tables(reference, entry)
-        }
-        return list(distinct_items.values())
+        if (key := repr(reference)) not in self._tables_by_reference:
+            _validate(reference, entries)
+            self._tables_by_reference[key] = _distinct_tables(reference, entries)
+        return [
+            _Item(table, origin, position, server, has_servers_check=not reference.url)
+            for table, server in self._tables_by_reference[key]
+        ]
 
     def _resolve(self, reference: Reference, origin: Origin) -> list[ServerEntry]:
         """Return the entries that a reference selects, or none after adding a shared error.
@@ -314,6 +319,16 @@ def _validate(reference: Reference, entries: Sequence[ServerEntry]) -> None:
             raise InvalidValue(f"{entry.server} has an empty table of addresses in [servers]")
     if entries:
         parse_without_options(_derive_table(reference, entries[0], entries[0].addresses[0]))
+
+
+def _distinct_tables(reference: Reference, entries: Sequence[ServerEntry]) -> list[_DerivedTable]:
+    # A server's checks of one address become equal once a URL replaces them.
+    tables_by_text = {
+        repr(sorted(table.items())): _DerivedTable(table, entry.server)
+        for entry in entries
+        for table in _derive_tables(reference, entry)
+    }
+    return list(tables_by_text.values())
 
 
 def _derive_tables(reference: Reference, entry: ServerEntry) -> Iterator[dict[str, object]]:

@@ -211,3 +211,33 @@ def test_groups_in_fallbacks_are_limited(loader, monkeypatch):
 def test_ipv6_address_that_starts_with_a_server_name_is_an_address(loader):
     config = loader.load(file_with('["fd00:1::1"]', f'{SERVERS}fd00 = ["192.0.2.9"]\n'))
     assert config.loadbalancers[0].addresses == ("fd00:1::1",)
+
+
+SHARED_ENTRY_VALUES = (
+    '["tcp://{web}:443"]',
+    '["https://{web}/up"]',
+    '["https://{web}/up", "tcp://{web}:443"]',
+    '[{ monitor = "tcp://{web}:443", priority = 1 }, "mx"]',
+    '{ endpoints = ["tcp://{web}:443"], interval = 5 }',
+    '{ endpoints = ["tcp://{web}:443"], site = "ams" }',
+    '{ endpoints = ["https://{web}/up"], user = "probe", password = "first" }',
+    '{ endpoints = ["https://{web}/up"], user = "probe", password = "second" }',
+)
+
+
+def read_loadbalancers(path, lines):
+    path.write_text(f"{SERVERS}[lb]\n{''.join(lines)}")
+    return load_config([*MINIMAL_ARGV, "--config", str(path)], {}).loadbalancers
+
+
+def test_names_that_list_the_same_entry_are_parsed_as_if_each_were_alone(tmp_path):
+    lines = [f'"n{i}.example.org" = {value}\n' for i, value in enumerate(SHARED_ENTRY_VALUES)]
+    alone = [lb for line in lines for lb in read_loadbalancers(tmp_path / "one.toml", [line])]
+    assert [*read_loadbalancers(tmp_path / "all.toml", lines)] == alone
+
+
+def test_names_with_the_same_entry_and_options_share_its_endpoints(tmp_path):
+    lines = [f'"{label}.example.org" = ["tcp://{{web}}:443"]\n' for label in "ab"]
+    first, second = read_loadbalancers(tmp_path / "dnslb.toml", lines)
+    assert len(first.endpoints) == 4
+    assert all(a is b for a, b in zip(first.endpoints, second.endpoints, strict=True))
