@@ -35,6 +35,7 @@ from dnslb.journal.reader import (
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.summary import FileSummary, summary_of
 from dnslb.model.current_time import Now
+from dnslb.model.names import plain_name
 from dnslb.model.views.status import ChangeView, LogEntry, Status
 from dnslb.model.votes.availability import HealthHistory, Withdrawal
 
@@ -67,14 +68,15 @@ class JournalArchive:
         archive.unwritable_since_wall = self.unwritable_since_wall
         return archive
 
-    def status_at(self, wall: float) -> tuple[Status, Now]:
+    def status_at(self, wall: float, name: str = "") -> tuple[Status, Now]:
         """Return the status at a past time, and that time on all clocks.
 
-        Raises `HistoryUnavailable`.
+        With a DNS ``name``, only its load balancers and changes are complete. Raises
+        `HistoryUnavailable`.
         """
-        return self.state_at(wall).status(wall)
+        return self.state_at(wall, name).status(wall)
 
-    def state_at(self, wall: float) -> ReconstructedState:
+    def state_at(self, wall: float, name: str = "") -> ReconstructedState:
         """Reconstruct the controller's state at a past time. Raises `HistoryUnavailable`."""
         since_wall = self.unwritable_since_wall
         if since_wall is not None and wall > since_wall:
@@ -90,7 +92,7 @@ class JournalArchive:
         path = earlier_files[-1].path
         on_skip = partial(self._note_damage, path)
         state = ReconstructedState(on_skip)
-        for line in read_lines(path, on_skip=on_skip):
+        for line in read_lines(path, name=name, on_skip=on_skip):
             if isinstance(line, InputLine) and line.at.wall > wall:
                 break
             if isinstance(line, CorruptionMarker) and wall > state.now.wall:
@@ -176,35 +178,43 @@ class JournalArchive:
                     zones.update(rrset.zone for rrset in rrsets)
         return zones
 
-    def health(self, since_wall: float, *, ended: bool = False) -> HealthHistory:
+    def health(self, since_wall: float, name: str = "", *, ended: bool = False) -> HealthHistory:
         """Return the health timelines, drains and withdrawals since ``since_wall``.
 
-        Set ``ended`` if dnslb is not running, so that the last known states are not extended to the
-        present.
+        A DNS ``name`` selects its load balancers. Set ``ended`` if dnslb is not running, so that
+        the last known states are not extended to the present.
         """
+
+        def is_selected(lb: str) -> bool:
+            # A health change without a load balancer marks a gap, which concerns all of them.
+            return not name or plain_name(lb) in (name, "")
+
         builder = TimelineBuilder(since_wall)
         # A set, because the snapshot at the start of a file repeats the recent changes.
         withdrawals: set[Withdrawal] = set()
         unconfirmed_writes: list[ChangeView] = []
         previous: JournalFile | None = None
-        for file, summary in self._summaries(self._files(since_wall)):
+        for file, summary in self._summaries(self._files(since_wall), name=name):
             if previous is None or not _continues(previous, file):
                 builder.close_timelines()
             if file.header.jumped_s:
                 builder.shift(file.header.jumped_s)
-            builder.add_file(summary.health_changes, summary.last_step_wall)
+            changes = (change for change in summary.health_changes if is_selected(change.lb))
+            builder.add_file(changes, summary.last_step_wall)
             withdrawals.update(summary.withdrawals)
             if unconfirmed_writes and file.header.first:
                 collector = self._follow_writes(unconfirmed_writes, file)
                 withdrawals.update(collector.withdrawals)
                 unconfirmed_writes = collector.unconfirmed_writes
             else:
-                unconfirmed_writes = summary.unconfirmed_writes
+                unconfirmed_writes = [
+                    w for w in summary.unconfirmed_writes if is_selected(w.key.name)
+                ]
             previous = file
         is_end_missing = previous is not None and previous.is_next_unreadable
         if ended or is_end_missing or self.unwritable_since_wall is not None:
             builder.close_timelines()
-        in_period = sorted(entry for entry in withdrawals if entry.wall >= since_wall)
+        in_period = sorted(w for w in withdrawals if w.wall >= since_wall and is_selected(w.lb))
         return HealthHistory(
             builder.timelines_by_lb, builder.drains, in_period, builder.ipv4_timelines
         )
@@ -252,7 +262,7 @@ class JournalArchive:
         self, since_wall: float, until_wall: float = math.inf, kinds: Collection[str] = ()
     ) -> Iterator[LogEntry]:
         """Yield a period's event log entries of these kinds, or of all, oldest first."""
-        for _, summary in self._summaries(self._files(since_wall, until_wall)):
+        for _, summary in self._summaries(self._files(since_wall, until_wall), ("log",)):
             for entry in summary.events(kinds):
                 if since_wall <= entry.at_wall <= until_wall:
                     yield entry
@@ -300,10 +310,12 @@ class JournalArchive:
         files = self._read_listing().files_since(since_wall, self._note_damage)
         return [file for file in files if file.header.wall <= until_wall + _LATE_LINE_S_MAX]
 
-    def _summaries(self, files: list[JournalFile]) -> Iterator[tuple[JournalFile, FileSummary]]:
+    def _summaries(
+        self, files: list[JournalFile], line_kinds: tuple[str, ...] = (), name: str = ""
+    ) -> Iterator[tuple[JournalFile, FileSummary]]:
         for file in files:
             try:
-                summary = summary_of(file.path)
+                summary = summary_of(file.path, line_kinds, name)
             except FileNotFoundError:
                 continue  # It has expired since it was listed.
             except OSError as error:

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.codec.line_format import (
     AnyLine,
@@ -31,7 +33,9 @@ log = logging.getLogger("dnslb.journal.reading")
 
 
 _PREFIX = b'{"is":"'
+_PER_NAME_PREFIXES = (_PREFIX + b'lb"', _PREFIX + b'change"')
 _LINE_END = b"}\n"
+_syntax_checker = msgspec.json.Decoder(msgspec.Raw)
 _WALL_MAX = 2.0**37
 """The limit of a valid time, in the year 6325; RFC 3339 has four digits for the year."""
 
@@ -143,16 +147,18 @@ def read_lines(
     path: Path,
     line_kinds: tuple[str, ...] = (),
     *,
+    name: str = "",
     include_last_step: bool = False,
     on_skip: OnSkip = log_skipped_line,
 ) -> Iterator[AnyLine]:
     """Yield the decoded lines of a file, ending with `CorruptionMarker` at a corrupt one.
 
     This is for readers that rebuild the controller's state, where each line depends on earlier
-    ones. ``line_kinds`` selects line kinds. With ``include_last_step``, the file's last event is
-    also yielded, whatever its kind, so that the caller learns when the file ends.
+    ones. ``line_kinds`` and ``name`` select lines; see `_line_filter`. With ``include_last_step``,
+    the file's last event is also yielded, whatever its kind, so that the caller learns when the
+    file ends.
     """
-    is_wanted = _line_filter(line_kinds)
+    is_wanted = _line_filter(line_kinds, name)
     last_step_line = b""
     corruption = None
     try:
@@ -174,7 +180,7 @@ def read_lines(
 
 
 def read_intact_lines(
-    path: Path, on_skip: OnSkip, line_kinds: tuple[str, ...] = ()
+    path: Path, on_skip: OnSkip, line_kinds: tuple[str, ...] = (), name: str = ""
 ) -> Iterator[AnyLine]:
     """Yield the decoded lines of a file, and continue after a damaged one.
 
@@ -182,7 +188,7 @@ def read_intact_lines(
     """
     raw_lines = read_raw_lines(path, include_partial=is_closed(path))
     try:
-        for raw_line in filter(_line_filter(line_kinds), raw_lines):
+        for raw_line in filter(_line_filter(line_kinds, name), raw_lines):
             try:
                 yield _decode(raw_line)
             except UnreadableLine as error:
@@ -194,15 +200,28 @@ def read_intact_lines(
         yield CorruptionMarker(str(error))
 
 
-def _line_filter(line_kinds: tuple[str, ...]) -> Callable[[bytes], bool]:
-    """Return a test for the lines that are of these kinds, or too damaged to tell."""
+def _line_filter(line_kinds: tuple[str, ...], name: str) -> Callable[[bytes], bool]:
+    """Return a test for the lines that are of these kinds, or too damaged to tell.
+
+    With a DNS ``name``, it rejects the status and change lines that do not mention that name.
+    """
     prefixes = tuple(_PREFIX + f'{kind}"'.encode() for kind in line_kinds) or (b"",)
-    return lambda raw_line: raw_line.startswith(prefixes) or not _is_whole(raw_line)
+    name_text = name.encode()
+
+    def is_wanted(raw_line: bytes) -> bool:
+        is_about_others = raw_line.startswith(_PER_NAME_PREFIXES) and name_text not in raw_line
+        return (raw_line.startswith(prefixes) and not is_about_others) or not _is_whole(raw_line)
+
+    return is_wanted
 
 
 def _is_whole(raw_line: bytes) -> bool:
-    # A line that was cut off is followed directly by the next one.
-    return raw_line.rfind(_PREFIX) == 0 and raw_line.endswith(_LINE_END)
+    """Return whether a line has a kind and is valid JSON. That is much cheaper than decoding."""
+    try:
+        _syntax_checker.decode(raw_line)
+    except (msgspec.MsgspecError, RecursionError):
+        return False
+    return raw_line.startswith(_PREFIX) and raw_line.endswith(_LINE_END)
 
 
 def _decode_if_supported(raw_line: bytes, on_skip: OnSkip) -> Iterator[AnyLine]:

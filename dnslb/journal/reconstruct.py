@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
 
 from dnslb.decide.events_and_actions import (
     Committed,
@@ -69,6 +70,8 @@ class ReconstructedState:
         self._alerts: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
         self._leader = ""
+        # Many lines repeat few endpoint ids.
+        self._redact_id = cache(redact_selector)
 
     def apply_line(self, line: line_format.AnyLine) -> None:
         if isinstance(line, line_format.InputLine):
@@ -143,7 +146,7 @@ class ReconstructedState:
         self._lines_by_lb[line.name] = line
         lines_by_endpoint = self._endpoint_lines.setdefault(line.name, {})
         # Up to 0.12.0, an id had the check's whole query or command.
-        lines_by_endpoint.update((redact_selector(e.id), e) for e in line.endpoints)
+        lines_by_endpoint.update((self._redact_id(e.id), e) for e in line.endpoints)
         decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
         history = self._decisions_by_lb.setdefault(line.name, deque(maxlen=DECISIONS_PER_LB_MAX))
         if not history or replace(history[-1], at_wall=decision.at_wall) != decision:

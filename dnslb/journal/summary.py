@@ -63,10 +63,14 @@ _events_decoder = msgspec.json.Decoder(list[_EventRow])
 _summary_decoder = msgspec.json.Decoder(FileSummary)
 
 
-def summary_of(path: Path) -> FileSummary:
-    """Return a file's summary, and save it if the file is closed. Raises `OSError`."""
+def summary_of(path: Path, line_kinds: tuple[str, ...] = (), name: str = "") -> FileSummary:
+    """Return a file's summary, and save it if the file is closed. Raises `OSError`.
+
+    The open file is read again for each query, so its summary covers only the ``line_kinds`` and
+    the DNS ``name`` that the caller needs, if they are given.
+    """
     if not is_closed(path):
-        return _summarize(path)
+        return _summarize(path, line_kinds, name)
     stamp = _stamp(path)
     with suppress(OSError, zlib.error, msgspec.MsgspecError):
         data = summary_path(path).read_bytes()
@@ -106,7 +110,7 @@ def _save(path: Path, data: bytes) -> None:
         log.warning("cannot write %s, so history queries are slower: %s", path, error.strerror)
 
 
-def _summarize(path: Path) -> FileSummary:
+def _summarize(path: Path, line_kinds: tuple[str, ...] = (), name: str = "") -> FileSummary:
     damage = ""
 
     def on_skip(reason: str) -> None:
@@ -117,7 +121,7 @@ def _summarize(path: Path) -> FileSummary:
     changes = ChangeCollector(infers_peer_changes=False)
     rows_by_kind: dict[str, list[_EventRow]] = {}
     last_step_wall = None
-    for position, line in enumerate(read_intact_lines(path, on_skip)):
+    for position, line in enumerate(read_intact_lines(path, on_skip, line_kinds, name)):
         if isinstance(line, InputLine):
             last_step_wall = line.at.wall
         elif isinstance(line, LogEntryLine):

@@ -51,11 +51,11 @@ def event_filter(subject: str, status: Status) -> EventFilter:
     """
     if not subject.strip(". "):
         raise Malformed("about: expected a name or an address")
-    words = selected_addresses(subject, status)
     names: list[str] = []
     with suppress(InvalidValue):  # It is an address or a URL.
         names = status.matching_names(parse_qualified_name(subject), status.loadbalancers)
-    mentions_subject = _word_pattern([*words, *names]).search
+    words = [normalize_selector(subject), *names] if names else selected_addresses(subject, status)
+    mentions_subject = _word_pattern(words).search
     servers = {v.endpoint.address for name in names for v in status.loadbalancers[name].endpoints}
     mentions_server = _word_pattern(servers).search
 

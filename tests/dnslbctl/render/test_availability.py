@@ -67,7 +67,7 @@ class EndpointArchive:
     def oldest_time(self):
         return 0
 
-    def health(self, since_wall):
+    def health(self, since_wall, name):
         return self._history
 
 

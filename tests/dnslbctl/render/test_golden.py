@@ -94,7 +94,9 @@ class FakeJournal:
     def __init__(self, rows: Sequence[messages.Availability]) -> None:
         self._rows = rows
 
-    async def query_availability(self, since_wall: float, now_wall: float) -> HistoryResult[object]:
+    async def query_availability(
+        self, since_wall: float, now_wall: float, name: str
+    ) -> HistoryResult[object]:
         return HistoryResult(self._rows)
 
 
