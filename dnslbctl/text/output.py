@@ -7,6 +7,7 @@ are never truncated.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS, and_more, plural
@@ -216,6 +217,11 @@ def display_width(text: str) -> int:
     """Return the display width of `text` in terminal cells."""
     if text.isascii():
         return len(text)
+    return _non_ascii_width(text)
+
+
+@lru_cache(maxsize=1024)  # A table repeats the same few cells with symbols.
+def _non_ascii_width(text: str) -> int:
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
 
     visible_chars = (c for c in text if c not in JOINERS)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_right, insort
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 from dnslb.api import messages
@@ -29,12 +28,8 @@ def is_applied_by_peer(change: messages.Change) -> bool:
     return change["state"] == "applied" and change["plan_id"] is None
 
 
-_parse_time = lru_cache(maxsize=1024)(from_time)
-"""The changes of one failover share their time, and merging compares each of them repeatedly."""
-
-
 def _created_wall(change: messages.Change) -> float:
-    return _parse_time(change["created_at"])
+    return from_time(change["created_at"])
 
 
 def _change_key(change: messages.Change) -> tuple[str, ...]:
