@@ -24,20 +24,12 @@ PAGE_HEADER = """# Alerts
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-`dnslbctl status --check` lists the alerts that need attention. Each has a title, names what is
-affected, and gives its next step:
+Search this page for your alert's kind, because some kinds share a title. A notification names the
+kind, and [`dnslbctl status`](../operations/troubleshooting.md#dns-is-wrong-now) shows it in
+brackets, as in `[raft-slow]`. If there are no brackets, search for the title.
 
-```console
-$ dnslbctl status --check
-✗ CRITICAL  outage, alert raised 23s ago
-    192.0.2.1 and 192.0.2.2 are failing, so www.example.org is down: both endpoints failed; their \
-addresses stay in DNS as a last resort. Last check of 192.0.2.1: connection refused
-    → next: dnslbctl why www.example.org
-```
-
-Search this page for your alert's title, here "[outage](#outage)", or for its kind, such as
-`raft-slow`. Each kind is followed by the severities that it can have. "Per member" marks an alert
-that is about [one member of a cluster](../operations/alerting.md#in-a-cluster).
+Each kind is followed by the severities that it can have. "Per member" marks an alert that is about
+[one member of a cluster](../operations/alerting.md#in-a-cluster).
 
 dnslb [notifies you](../operations/alerting.md) of critical alerts and warnings, but not of
 [info alerts](#info-alerts). For a name that a team has declared but that has never been in service,
@@ -135,9 +127,13 @@ def render_shared_runbook(title: str, runbook: Table) -> str:
     return "\n".join([heading, items, *render_steps(runbook, common_action)])
 
 
-def render_notice(kind: Kind) -> str:
-    label = f"{render_anchor(kind)}**{render_title(kind)}:** `{kind}`"
-    return f"- {label}. {kind.entry.meaning} {kind.entry.action}"
+def render_notices() -> list[str]:
+    """Return one list item for each text, with all the kinds that share it."""
+    labels_by_text: dict[str, list[str]] = {}
+    for kind in NOTICES:
+        labels = labels_by_text.setdefault(f"{kind.entry.meaning} {kind.entry.action}", [])
+        labels.append(f"{render_anchor(kind)}**{render_title(kind)}:** `{kind}`.")
+    return [f"- {' '.join(labels)} {text}" for text, labels in labels_by_text.items()]
 
 
 def render_reference_page() -> str:
@@ -149,7 +145,7 @@ def render_reference_page() -> str:
                 parts.append(render_own_runbook(Kind(name), runbook))
             else:
                 parts.append(render_shared_runbook(name, runbook))
-    return "\n".join([*parts, NOTICES_HEADER, *map(render_notice, NOTICES), ""])
+    return "\n".join([*parts, NOTICES_HEADER, *render_notices(), ""])
 
 
 def test_reference_page_is_up_to_date():
