@@ -6,7 +6,10 @@ so every member, and a new process, arrives at the same choice.
 
 A primary that has lost is *superseded*: it lacks its successor's writes, so it stays out of DNS
 even if that one fails. This ends when it is seen as a replica, reports a new promotion, or is
-forced up. The leader stores the superseded addresses, and each evaluation starts from those.
+forced up. It also ends when the successor has become its replica without a restart: someone has
+then undone the promotion, and discarded those writes. A successor that restarts as its replica may
+only have an outdated configuration file. The leader stores the superseded addresses, and each
+evaluation starts from those.
 
 Each passing check reports the server's ``run_id``, and the replication offset at which that process
 was promoted. Without a promotion, the published primaries stay, or else the first is chosen. No
@@ -29,7 +32,8 @@ from dnslb.decide.selection.candidates import AddressStates
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.history import missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate
-from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
+from dnslb.model.state.decision_rows import SupersededPrimary
 from dnslb.model.votes.health import DOWN
 
 CONFLICT_ALERT_S = 60.0
@@ -46,8 +50,8 @@ class PrimaryChooser:
     def __init__(self) -> None:
         self.lasting_conflict: tuple[str, ...] = ()
         """The addresses of all possible primaries, once there have been several for too long."""
-        self.superseded: dict[str, PrimaryClaim] = {}
-        """The addresses that have lost to another primary, each with its claim at that time."""
+        self.superseded: dict[str, SupersededPrimary] = {}
+        """The addresses that have lost to another primary."""
         self.stale_primaries: tuple[str, ...] = ()
         """The addresses that would be healthy if they were not superseded."""
         # The last claim of each address, until it is seen as a replica.
@@ -69,9 +73,9 @@ class PrimaryChooser:
         candidates = states.candidates
         checked = {endpoint.address for endpoint in health.lb.endpoints if endpoint.monitor.role}
         checked.difference_update(states.followers)
-        self._load_superseded(context, released=replicas | forced)
+        self._load_superseded(context, replicas.values(), released=replicas.keys() | forced)
         if not missing_sources(health.lb):
-            self.superseded = {a: claim for a, claim in self.superseded.items() if a in checked}
+            self.superseded = {a: row for a, row in self.superseded.items() if a in checked}
 
         serving = [c for c in candidates if c.is_serving and c.address in checked]
         claimants = [c for c in serving if self._run_id(c.address)]
@@ -102,10 +106,13 @@ class PrimaryChooser:
         """Return the run ID of a primary, also if its health has become unknown; otherwise ""."""
         return "" if address in self._failed else self._claims.get(address, _NO_CLAIM).run_id
 
-    def _update_claims(self, health: BalancerHealth, votes: VoteTally) -> set[str]:
-        """Read the claims and failures from the votes, and return the addresses of the replicas."""
+    def _update_claims(
+        self, health: BalancerHealth, votes: VoteTally
+    ) -> dict[str, ReplicaIdentity | None]:
+        """Read the claims and failures from the votes, and return the replicas by address."""
         claims: dict[str, PrimaryClaim] = {}
-        replicas, failed, reporting = set(), set(), set()
+        replicas: dict[str, ReplicaIdentity | None] = {}
+        failed, reporting = set(), set()
         for endpoint, index in zip(health.lb.endpoints, health.indexes, strict=True):
             address = endpoint.address
             if not endpoint.monitor.role:
@@ -116,7 +123,7 @@ class PrimaryChooser:
             if votes.states[index] == DOWN:
                 reason = votes.details.down_reason(index)
                 if reason is not None and reason.kind == "wrong-role":
-                    replicas.add(address)
+                    replicas[address] = ReplicaIdentity.from_reason(reason)
                 else:
                     failed.add(address)
             elif reported := Counter(claim for claim in parsed if claim is not None):
@@ -124,20 +131,35 @@ class PrimaryChooser:
                 reporting.add(address)
             elif address in self._failed:
                 claims.pop(address, None)  # It may have restarted since that claim.
-        replicas -= reporting
+        replicas = {a: replica for a, replica in replicas.items() if a not in reporting}
         self._claims = {a: claim for a, claim in claims.items() if a not in replicas}
         self._failed = failed - reporting
         return replicas
 
-    def _load_superseded(self, context: EvaluationContext, released: Collection[str]) -> None:
-        """Read the stored superseded primaries, without those that have been promoted since."""
-        self.superseded = {}
-        for address, run_id, offset in context.superseded_primaries:
-            old_claim = PrimaryClaim(run_id, offset)
-            claim = self._claims.get(address, old_claim) if self._run_id(address) else old_claim
-            is_promoted = claim != old_claim and claim.promotion_offset != NOT_PROMOTED
-            if not is_promoted and address not in released:
-                self.superseded[address] = old_claim
+    def _load_superseded(
+        self,
+        context: EvaluationContext,
+        replicas: Collection[ReplicaIdentity | None],
+        released: Collection[str],
+    ) -> None:
+        """Read the stored superseded primaries, without those that have regained their role."""
+        self.superseded = {
+            row.address: row
+            for row in context.superseded_primaries
+            if row.address not in released and not self._has_regained_role(row, replicas)
+        }
+
+    def _has_regained_role(
+        self, row: SupersededPrimary, replicas: Collection[ReplicaIdentity | None]
+    ) -> bool:
+        """Return whether a superseded primary was promoted since, or its successor follows it."""
+        if not self._run_id(row.address):
+            return False
+        claim = self._claims[row.address]
+        is_new = (claim.run_id, claim.promotion_offset) != (row.run_id, row.promotion_offset)
+        if is_new and claim.promotion_offset != NOT_PROMOTED:
+            return True
+        return ReplicaIdentity(row.successor_run_id, claim.replication_id) in replicas
 
     def _supersede(
         self,
@@ -156,12 +178,16 @@ class PrimaryChooser:
             self.superseded.pop(address, None)
         for address in losers:
             if self._claims[address].promotion_offset <= offset:
-                self.superseded[address] = self._claims[address]
+                self.superseded[address] = _row_of(address, self._claims[address])
         for address in failed:
             claim = self._claims.get(address, _NO_CLAIM)
             was_primary = address in self._claims or address in published
             if was_primary and claim.promotion_offset < offset:
-                self.superseded.setdefault(address, claim)
+                self.superseded.setdefault(address, _row_of(address, claim))
+        self.superseded = {
+            address: row._replace(successor_run_id=min(winners))
+            for address, row in self.superseded.items()
+        }
 
     def _choose(self, claimants: Sequence[AddressCandidate], *, may_add: bool) -> set[str]:
         """Return the run IDs to publish: the last promoted, or else those that are in DNS.
@@ -187,6 +213,10 @@ class PrimaryChooser:
         context.schedule_evaluation(self._alert_mono)
         is_overdue = context.now.mono >= self._alert_mono
         self.lasting_conflict = tuple(c.address for c in primaries) if is_overdue else ()
+
+
+def _row_of(address: str, claim: PrimaryClaim) -> SupersededPrimary:
+    return SupersededPrimary(address, claim.run_id, claim.promotion_offset)
 
 
 def _as_unhealthy(candidate: AddressCandidate) -> AddressCandidate:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import UNSET, UnsetType
 
@@ -20,8 +20,16 @@ LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
 PROPAGATION_S_MAX = 600.0
 """How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
-SupersededPrimary = tuple[str, str, int]
-"""An address, and the run ID and promotion offset with which it lost to another Redis primary."""
+
+
+class SupersededPrimary(NamedTuple):
+    """An address that has lost to another Redis primary, with its `PrimaryClaim` at that time."""
+
+    address: str
+    run_id: str
+    promotion_offset: int
+    successor_run_id: str = ""
+    """The primary that was selected last, which has the writes that this one lacks."""
 
 
 @dataclass(frozen=True, slots=True)

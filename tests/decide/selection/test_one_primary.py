@@ -7,10 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, published
 
@@ -47,7 +48,8 @@ def report(sim: ControllerSim, roles: Mapping[str, Role], wait_s: float = 5) -> 
 
 
 def restart(sim: ControllerSim) -> ControllerSim:
-    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
+    return ControllerSim(sim.settings, records=sim.records, state=state, now=sim.now).start()
 
 
 @pytest.mark.parametrize("should_restart", [False, True])
@@ -214,6 +216,52 @@ def test_superseded_primary_returns_after_its_own_promotion(steps: list[Role]) -
     for role in (PrimaryClaim("a"), *steps):
         report(sim, {A: role, B: STALLED}, 30)
     assert (published(sim), critical_kinds(sim)) == ((A,), set())
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+@pytest.mark.parametrize(
+    ("successor", "expected"),
+    [
+        (ReplicaIdentity("b", "data_of_a").to_reason(), A),
+        (ReplicaIdentity("b", "other_data").to_reason(), B),
+        (ReplicaIdentity("restarted", "data_of_a").to_reason(), B),
+        (REPLICA, B),
+    ],
+    ids=["promotion undone", "replica of another server", "restarted", "INFO is refused"],
+)
+def test_superseded_primary_returns_once_its_running_successor_replicates_from_it(
+    successor: Reason, expected: str, should_restart: bool
+) -> None:
+    sim = new_sim()
+    original = PrimaryClaim("a", 500, "data_of_a")
+    unsynchronized = ReplicaIdentity("b", "data_of_b").to_reason()
+    for role in (REPLICA, PrimaryClaim("b", 900, "data_of_b"), unsynchronized):
+        report(sim, {A: original, B: role}, 10)
+    assert published(sim) == (B,)
+    if should_restart:
+        sim = restart(sim)
+    report(sim, {A: original, B: successor}, 30)
+    assert published(sim) == (expected,)
+    assert ("all-down" in critical_kinds(sim)) == (expected == B)
+
+
+def test_only_the_latest_successor_can_hand_the_role_back() -> None:
+    third = "192.0.2.3"
+    sim = new_sim({A: 0, B: 0, third: 0})
+    original = PrimaryClaim("a", 500, "data_of_a")
+    report(sim, {A: original, B: PrimaryClaim("b", 900), third: REPLICA}, 10)
+    report(sim, {A: STALLED, B: STALLED, third: PrimaryClaim("c", 950)}, 10)
+    roles = {A: original, B: ReplicaIdentity("b", "data_of_a").to_reason()}
+    report(sim, {**roles, third: STALLED}, 30)
+    assert published(sim) == (third,)
+    report(sim, {**roles, third: ReplicaIdentity("c", "data_of_a").to_reason()}, 30)
+    assert published(sim) == (A,)
+
+
+def test_new_replication_id_is_no_promotion() -> None:
+    sim = sim_after_failover(500)
+    report(sim, {A: PrimaryClaim("a", 500, "new_data"), B: STALLED}, 30)
+    assert published(sim) == (B,)
 
 
 def test_forced_up_primary_stays_after_the_override_is_cleared() -> None:

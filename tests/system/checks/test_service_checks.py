@@ -11,7 +11,7 @@ import trio
 
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
 from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, service_for_scheme
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
@@ -202,6 +202,10 @@ async def test_only_a_promotion_of_the_running_redis_process_counts() -> None:
         assert (await claim_of(first)).promotion_offset > second_claim.promotion_offset
 
         await follow(second, first)
+        demoted = await wait_message(monitor_of(second, "primary"), "not a primary")
+        assert ReplicaIdentity.from_reason(demoted.reason) == ReplicaIdentity(
+            second_claim.run_id, (await claim_of(first)).replication_id
+        )
         await run_redis_cli(second, "save")
         second.stop()
         second.start()  # It has a replica's snapshot, but no replicaof in its file.

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim
+from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
 from dnslb.model.redaction import Scrubber
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
@@ -23,6 +23,7 @@ _ROLE_BY_REDIS_NAME = {b"master": "primary", b"slave": "replica", b"sentinel": "
 _NEVER_SYNCHRONIZED_RE = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
 _BULK_LENGTH_RE = re.compile(rb"\$(\d{1,5})")
 _RUN_ID_RE = re.compile(rb"^run_id:(\w{12})", re.MULTILINE)
+_REPLICATION_ID_RE = re.compile(rb"^master_replid:(\w{12})", re.MULTILINE)
 _INFO_NUMBER_RE = re.compile(rb"^(\w+):(-?\d{1,19})\b", re.MULTILINE)
 _LIST_LENGTH_RE = re.compile(rb"\*(\d{1,4})")
 
@@ -59,6 +60,8 @@ async def _verify_role(session: Session) -> CheckResult:
     if (role := _ROLE_BY_REDIS_NAME.get(await _read_string(session))) is None:
         raise unexpected("Redis")
     if role != session.monitor.role:
+        if role == "replica" and (replica := await _identify_replica(session)):
+            return CheckResult(False, replica.to_reason())
         return CheckResult(False, Reason("wrong-role", f"{role}, not a {session.monitor.role}"))
     if role == "primary":
         return await _identify_primary(session)
@@ -85,11 +88,25 @@ async def _identify_primary(session: Session) -> CheckResult:
         )
     info = await session.read(int(length_match[1]))
     numbers = {name.decode(): int(value) for name, value in _INFO_NUMBER_RE.findall(info)}
-    if numbers.get("cluster_enabled") or (run_id := _RUN_ID_RE.search(info)) is None:
+    if numbers.get("cluster_enabled") or not (run_id := _find_id(_RUN_ID_RE, info)):
         return PASS_RESULT
-    return CheckResult(
-        True, PrimaryClaim(run_id[1].decode(), _promotion_offset(numbers)).to_reason()
-    )
+    claim = PrimaryClaim(run_id, _promotion_offset(numbers), _find_id(_REPLICATION_ID_RE, info))
+    return CheckResult(True, claim.to_reason())
+
+
+async def _identify_replica(session: Session) -> ReplicaIdentity | None:
+    """Read the rest of a replica's reply to ROLE, and return its identity if INFO reveals it."""
+    await _read_replication_state(session)
+    if (length_match := _BULK_LENGTH_RE.fullmatch(await _send_cmd(session, b"INFO"))) is None:
+        return None
+    info = await session.read(int(length_match[1]))
+    replica = ReplicaIdentity(_find_id(_RUN_ID_RE, info), _find_id(_REPLICATION_ID_RE, info))
+    return replica if replica.run_id and replica.replication_id else None
+
+
+def _find_id(pattern: re.Pattern[bytes], info: bytes) -> str:
+    match = pattern.search(info)
+    return "" if match is None else match[1].decode()
 
 
 def _promotion_offset(info: Mapping[str, int]) -> int:
@@ -105,11 +122,7 @@ def _promotion_offset(info: Mapping[str, int]) -> int:
 
 async def _verify_synchronized(session: Session) -> CheckResult:
     """Read the rest of a replica's reply to ROLE, and fail if it has never had a primary's data."""
-    await _read_string(session)  # the primary's host
-    await session.read_line()  # its port
-    replication_state = await _read_string(session)
-    await session.read_line()  # the replication offset
-    if replication_state == b"connected":
+    if await _read_replication_state(session) == b"connected":
         return PASS_RESULT
     line = await _send_cmd(session, b"INFO", b"replication")
     if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
@@ -117,6 +130,15 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     if _NEVER_SYNCHRONIZED_RE.search(await session.read(int(length_match[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")
     return PASS_RESULT
+
+
+async def _read_replication_state(session: Session) -> bytes:
+    """Read the rest of a replica's reply to ROLE, and return the state of its link."""
+    await _read_string(session)  # the primary's host
+    await session.read_line()  # its port
+    replication_state = await _read_string(session)
+    await session.read_line()  # the replication offset
+    return replication_state
 
 
 def _unavailable_result(line: bytes) -> CheckResult | None:

@@ -328,7 +328,12 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
     ("role", "messages", "is_healthy"),
     [
         pytest.param("primary", (*LOGIN_EXCHANGE, *PRIMARY_EXCHANGE), True, id="primary"),
-        pytest.param("primary", replica_exchange(b"connected"), False, id="wrong-role"),
+        pytest.param(
+            "primary",
+            (*replica_exchange(b"connected"), PRIMARY_PREAMBLE[-1], b"-NOPERM no\r\n"),
+            False,
+            id="wrong-role",
+        ),
         pytest.param("primary", (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading"),
         pytest.param(
             "primary",
