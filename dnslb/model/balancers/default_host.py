@@ -7,20 +7,10 @@ Other ports usually lead to one application, and a URL without a path is the Go 
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Monitor
-
-HOSTS_PER_URL_MAX = 10
-"""A URL that more names share with their own ``interval`` stays one check, and sends no name.
-
-dnslb keeps to that interval, so a check for each name could overload the server.
-"""
-_SharedCheck = tuple[str, Monitor]
-"""A targets file ("" for a listed endpoint), and a check without its default host."""
 
 
 def is_website_url(monitor: Monitor) -> bool:
@@ -43,35 +33,3 @@ def without_default_host(monitor: Monitor) -> Monitor:
     if not monitor.has_default_host:
         return monitor
     return monitor.replace_unchecked(host_header=None, has_default_host=False)
-
-
-def share_common_checks(lbs: Sequence[LoadBalancer]) -> tuple[LoadBalancer, ...]:
-    """Remove the default host from the checks that exceed `HOSTS_PER_URL_MAX`."""
-    named_checks = {pair for lb in lbs if lb.has_own_interval for pair in _named_checks(lb)}
-    counts = Counter(check for check, _ in named_checks)
-    common_checks = {check for check, count in counts.items() if count > HOSTS_PER_URL_MAX}
-    return tuple(
-        _with_shared(lb, common_checks) if common_checks and lb.has_own_interval else lb
-        for lb in lbs
-    )
-
-
-def _named_checks(lb: LoadBalancer) -> Iterator[tuple[_SharedCheck, str | None]]:
-    """Yield each check that has a default host, with that host."""
-    groups = (("", lb.endpoints), *((source.place, source.patterns) for source in lb.sources))
-    for place, endpoints in groups:
-        for monitor in (endpoint.monitor for endpoint in endpoints):
-            if monitor.has_default_host:
-                yield (place, without_default_host(monitor)), monitor.host_header
-
-
-def _with_shared(lb: LoadBalancer, common_checks: Container[_SharedCheck]) -> LoadBalancer:
-    def shared(place: str, endpoint: Endpoint) -> Endpoint:
-        monitor = without_default_host(endpoint.monitor)
-        return replace(endpoint, monitor=monitor) if (place, monitor) in common_checks else endpoint
-
-    sources = (
-        replace(source, patterns=tuple(shared(source.place, e) for e in source.patterns))
-        for source in lb.sources
-    )
-    return replace(lb, endpoints=tuple(shared("", e) for e in lb.endpoints), sources=tuple(sources))

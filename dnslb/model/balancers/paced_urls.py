@@ -4,14 +4,15 @@ Together with the port's auto-detected website checks, they then send about one 
 If those are at most `FULL_RATE_NAMES_MAX` in all, they are otherwise like any URL check. More have
 the intervals, the request budget and the sample of website checks.
 
-A check keeps its interval if the operator has set it, or if most names on its port share it, as
-they do a check in ``[servers]``.
+A check keeps its interval if most names on its port share it, as they do a check in ``[servers]``,
+or if the operator has set it. The exception is a URL that many names list: to the operator it is
+one check, but it becomes one for each name (`default_host.py`), which could overload the server.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -21,9 +22,10 @@ from dnslb.model.balancers.auto_checks import (
     is_website_check,
     page_interval_s,
 )
+from dnslb.model.balancers.default_host import without_default_host
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, HostPort, Monitor
-from dnslb.model.grouping import group_pairs
+from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.names import plain_name
 
 _PACED_INTERVALS_S = (*map(float, range(2, FULL_RATE_NAMES_MAX)), *PAGE_INTERVALS_S)
@@ -41,18 +43,25 @@ PacingCache = dict[str, _CacheEntry]
 
 def with_paced_urls(lbs: tuple[LoadBalancer, ...], cache: PacingCache) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with the intervals that their URL checks' ports allow."""
-    interval_by_monitor = _paced_intervals_s(lbs)
+    multiplied = _multiplied_checks(lbs)
+    interval_by_monitor = _paced_intervals_s(lbs, multiplied)
     if not interval_by_monitor:
         cache.clear()
         return lbs
-    paced_lbs = tuple(_pace_cached(lb, interval_by_monitor, cache) for lb in lbs)
+    own_intervals_s = {m: s for m, s in interval_by_monitor.items() if m in multiplied}
+    paced_lbs = tuple(
+        _pace_cached(
+            lb, interval_by_monitor if _has_default_interval(lb) else own_intervals_s, cache
+        )
+        for lb in lbs
+    )
     for name in cache.keys() - {lb.name for lb in lbs}:
         del cache[name]
     return paced_lbs
 
 
 def as_configured(endpoint: Endpoint) -> Endpoint:
-    """Return an endpoint as it was before `with_paced_urls`."""
+    """Return an endpoint without the interval that `with_paced_urls` has given it."""
     if endpoint.monitor.kind != "paced-url":
         return endpoint
     return replace(endpoint, monitor=_unpaced(endpoint.monitor))
@@ -74,13 +83,27 @@ def _may_be_paced(monitor: Monitor) -> bool:
     return is_http_url and monitor.interval_s == Monitor.interval_s and monitor.cname is None
 
 
-def _paced_intervals_s(lbs: tuple[LoadBalancer, ...]) -> dict[Monitor, float]:
+def _has_default_interval(lb: LoadBalancer) -> bool:
+    return lb.has_own_interval is False
+
+
+def _multiplied_checks(lbs: tuple[LoadBalancer, ...]) -> set[Monitor]:
+    """Return the checks with their own interval whose URL is requested for many names."""
+    monitors = {e.monitor for lb in lbs if lb.has_own_interval for e in lb.endpoints}
+    named_urls = (m for m in monitors if m.has_default_host and m.kind == "url" and not m.cname)
+    groups = group_by(named_urls, without_default_host).values()
+    return {monitor for group in groups if len(group) > FULL_RATE_NAMES_MAX for monitor in group}
+
+
+def _paced_intervals_s(
+    lbs: tuple[LoadBalancer, ...], multiplied: Container[Monitor]
+) -> dict[Monitor, float]:
     uses_by_port: dict[HostPort, list[tuple[Monitor, str]]] = group_pairs(
         ((endpoint.monitor.host, endpoint.monitor.port), (endpoint.monitor, plain_name(lb.name)))
         for lb in lbs
-        if lb.has_own_interval is False
         for endpoint in lb.endpoints
-        if _may_be_paced(endpoint.monitor)
+        if endpoint.monitor in multiplied
+        or (_has_default_interval(lb) and _may_be_paced(endpoint.monitor))
     )
     interval_by_monitor: dict[Monitor, float] = {}
     if not uses_by_port:
@@ -93,7 +116,7 @@ def _paced_intervals_s(lbs: tuple[LoadBalancer, ...]) -> dict[Monitor, float]:
         monitors = [monitor for monitor, count in name_counts.items() if 2 * count <= name_count]
         if len(monitors) > 1:
             interval_s = _interval_s(len(monitors) + website_counts[port])
-            interval_by_monitor |= dict.fromkeys(monitors, interval_s)
+            interval_by_monitor |= {m: max(interval_s, m.interval_s) for m in monitors}
     return interval_by_monitor
 
 
@@ -106,8 +129,6 @@ def _interval_s(check_count: int) -> float:
 def _pace_cached(
     lb: LoadBalancer, interval_by_monitor: Mapping[Monitor, float], cache: PacingCache
 ) -> LoadBalancer:
-    if lb.has_own_interval is not False:
-        return lb
     intervals_s = tuple(interval_by_monitor.get(endpoint.monitor) for endpoint in lb.endpoints)
     if not any(intervals_s):
         return lb

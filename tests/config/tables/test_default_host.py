@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.balancers.default_host import HOSTS_PER_URL_MAX
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.balancers.paced_urls import with_paced_urls
 from dnslb.model.votes.health import UP
 from dnslb.sources.receiver.codec import WireMonitors
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
@@ -14,6 +14,7 @@ from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 WWW = "www.example.org"
 LB = f'[lb."{WWW}"]\n'
 URL = "http://192.0.2.1/ready"
+TARGETS = "/etc/targets.json"
 SERVERS = f'[servers.web]\nweb1 = ["{URL}"]\n'
 POOL = f'[steer."{WWW}"]\npools = ["a.example.org"]\n[lb."a.example.org"]\n'
 
@@ -23,6 +24,11 @@ def hosts(loader: ConfigLoader, toml: str | None, *flags: str) -> list[str | Non
     templates = (template for lb in lbs for source in lb.sources for template in source.patterns)
     endpoints = (*(endpoint for lb in lbs for endpoint in lb.written_endpoints), *templates)
     return [endpoint.monitor.host_header for endpoint in endpoints]
+
+
+def running_checks(loader, toml, target):
+    lbs = with_discovered_endpoints(loader.load(toml).loadbalancers, {TARGETS: (target,)})
+    return {endpoint.monitor for lb in with_paced_urls(lbs, {}) for endpoint in lb.endpoints}
 
 
 @pytest.mark.parametrize(
@@ -93,15 +99,31 @@ def test_go_agents_keep_checking_healthz(loader: ConfigLoader) -> None:
     assert list(matched.votes) == [UP, UP]
 
 
-@pytest.mark.parametrize("key", [f'endpoints = ["{URL}"]', 'endpoints-from = "/etc/targets.json"'])
-def test_url_of_many_names_stays_one_check_only_with_an_interval(loader, key):
-    def distinct_hosts(count: int, setting: str) -> set[str | None]:
-        names = "".join(f'"s{n}.example.org" = {{ {key}, {setting} }}\n' for n in range(count))
-        return set(hosts(loader, f'[lb]\n"{WWW}" = ["http://192.0.2.1/own"]\n{names}'))
+@pytest.mark.parametrize("key", [f'endpoints = ["{URL}"]', f'endpoints-from = "{TARGETS}"'])
+@pytest.mark.parametrize(
+    ("name_count", "interval_s", "kind", "actual_interval_s"),
+    [(10, 2, "url", 2), (11, 2, "paced-url", 20), (11, 300, "paced-url", 300)],
+)
+def test_url_of_many_names_sends_each_name_but_not_at_a_short_interval(
+    loader, key, name_count, interval_s, kind, actual_interval_s
+):
+    names = [f"s{n}.example.org" for n in range(name_count)]
+    lines = "".join(f'"{name}" = {{ {key}, interval = {interval_s} }}\n' for name in names)
 
-    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX, "interval = 2")
-    assert "s0.example.org" in distinct_hosts(HOSTS_PER_URL_MAX + 1, "ttl = 30")
-    assert distinct_hosts(HOSTS_PER_URL_MAX + 1, "interval = 2") == {WWW, None}
+    monitors = running_checks(loader, f"[lb]\n{lines}", Target("192.0.2.1", 80, "http", "/ready"))
+
+    assert sorted(monitor.host_header for monitor in monitors) == sorted(names)
+    assert {(m.kind, m.interval_s) for m in monitors} == {(kind, actual_interval_s)}
+
+
+@pytest.mark.parametrize(("port", "setting"), [(8080, "ttl = 30"), (80, 'host-header = ""')])
+def test_url_of_many_names_that_sends_no_name_keeps_its_interval(loader, port, setting):
+    table = f'{{ endpoints-from = "{TARGETS}", interval = 2, {setting} }}'
+    lines = "".join(f'"s{n}.example.org" = {table}\n' for n in range(11))
+
+    monitors = running_checks(loader, f"[lb]\n{lines}", Target("192.0.2.1", port, "http", "/ready"))
+
+    assert [(m.host_header, m.interval_s) for m in monitors] == [(None, 2)]
 
 
 @pytest.mark.parametrize(
