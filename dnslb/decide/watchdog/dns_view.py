@@ -15,6 +15,22 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_failures import StoredFailure, failure_key
 
 
+def zone_inputs(zone: ZoneState) -> tuple[object, ...] | None:
+    """Return a value that changes with all that a `DnsView` reads of a zone.
+
+    Return None while the outcome of a write is open.
+    """
+    if zone.writes.plans_in_flight or zone.writes.unanswered:
+        return None
+    verification = zone.verification
+    return (
+        zone.records.revision,
+        zone.reads.is_read_under_lease,
+        verification.is_fully_served,
+        verification.report,
+    )
+
+
 class DnsView:
     """Answers from the zones if this instance was the last to lead, or else from the stored state.
 

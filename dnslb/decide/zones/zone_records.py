@@ -41,7 +41,7 @@ class ZoneRecords:
     version: object = None
     """The provider's opaque version of the zone, which is passed back with each write."""
     revision: int = 0
-    """Incremented whenever ``rrsets`` changes."""
+    """Incremented by the first read, and whenever the contents may have changed since."""
     cached_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
     """The names and addresses that a read found removed, with the time until which they may be
     cached.
@@ -100,7 +100,9 @@ class ZoneRecords:
 
     def record_reading(self, reading: ZoneReading, now: Now) -> None:
         """Replace the contents with the result of a read, except for the blockers."""
-        self.revision += 1
+        is_reread = self.revision > 0 and self.names_read == reading.names
+        if not (is_reread and self.is_confirmed_by(reading)):
+            self.revision += 1
         if self.rrsets != reading.rrsets:
             self._record_removed_addresses(reading, now.wall)
         self.rrsets = dict(reading.rrsets)
