@@ -42,6 +42,8 @@ def has_withdrawn_most(addresses: frozenset[str], candidates: Sequence[AddressCa
 
     IPv4 also counts on its own, because an IPv6 address is no alternative for an IPv4 client.
     """
+    if not addresses:
+        return False
     failed = (c for c in candidates if c.address in addresses and c.state == "unhealthy")
     withdrawn = [c for c in failed if not c.is_in_dns]
     is_most_of_ipv4 = 2 * sum(c.is_ipv4 for c in withdrawn) > sum(c.is_ipv4 for c in candidates)

@@ -23,6 +23,8 @@ def find_ipv4_loss(
 
     A name whose priority in use and all better ones list only IPv6 has lost nothing.
     """
+    if "AAAA" not in map(rtype_of, addresses_in_use):
+        return None
     last_resorts = _ipv4_last_resorts(balancer, addresses_in_use)
     usable_addresses = addresses_in_use - last_resorts
     if not has_only_ipv6(usable_addresses):
