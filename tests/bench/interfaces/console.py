@@ -9,7 +9,7 @@ import threading
 from contextlib import ExitStack, suppress
 
 from tests.bench.interfaces.installation import Installation
-from tests.bench.interfaces.meter import Cost, Meter
+from tests.bench.interfaces.meter import Cost, Meter, average
 from tests.bench.interfaces.trial import Trial
 from tests.bench.side_by_side.programs import cpu_s
 
@@ -85,8 +85,7 @@ def measure_console(trial: Trial) -> None:
         trial.record("console: an idle second", meter.calibrate(min(trial.idle_s, IDLE_S_MAX)))
         press("2")
         for row, keys in KEYS_BY_ROW.items():
-            total = Cost(*map(sum, zip(*map(press, keys), strict=True)))
-            trial.record(row, total.divided_by(len(keys)))
+            trial.record(row, average([press(key) for key in keys]))
         for row, key in SCREEN_KEY_BY_ROW.items():
             trial.record(row, press(key))
             press(ESCAPE)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import resource
+import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 QUIET_S = 0.3
@@ -27,6 +28,10 @@ class Cost(NamedTuple):
 
 
 NO_COST = Cost(0.0, 0.0, 0.0)
+
+
+def average(costs: Sequence[Cost]) -> Cost:
+    return Cost(*map(statistics.fmean, zip(*costs, strict=True)))
 
 
 def finished_children_cpu_s() -> float:

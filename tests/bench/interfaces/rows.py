@@ -12,11 +12,14 @@ from http.client import HTTPConnection
 from dnslb.api.codec import encode, to_time
 from tests.bench.interfaces.console import measure_console
 from tests.bench.interfaces.installation import WAIT_S_MAX
+from tests.bench.interfaces.meter import average
 from tests.bench.interfaces.trial import SERVER, Trial
 from tests.system.ports import HOST
 
 WOULD_CHANGE = 2
 """The exit code of a plan or a simulation that changes DNS."""
+RELOAD_COUNT = 4
+"""With many names, about one reload in four fills a journal file, and pays for its rotation."""
 AFTERMATH_S_MAX = 20.0
 """How long the work after a start or a failure can last, such as rechecks and notifications."""
 
@@ -167,7 +170,9 @@ def measure_reload(trial: Trial) -> None:
         site.reload()
         site.wait_until_published(SERVER, name_count + 1)
 
-    trial.measure_change("dnslbctl reload", site.reload)
+    trial.record(
+        "dnslbctl reload", average([trial.meter.measure(site.reload) for _ in range(RELOAD_COUNT)])
+    )
     site.write_configs(name_count + 1)
     trial.measure_change("dnslbctl reload, with one more name", reload_and_publish)
     site.write_configs(name_count)
