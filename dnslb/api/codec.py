@@ -70,7 +70,7 @@ def _date_and_hour(hour_count: int) -> str:
     return f"{utc_time.year + cycle_count * _CYCLE_YEARS:04}-{utc_time:%m-%dT%H}"
 
 
-@lru_cache(maxsize=1024)  # The changes and endpoints of one failover share their time.
+@lru_cache(maxsize=128)  # The changes and endpoints of one failover share their time.
 def from_time(text: str) -> float:
     """Parse an RFC 3339 time with ``Z`` or an offset into a Unix timestamp. Raises `Malformed`."""
     try:
