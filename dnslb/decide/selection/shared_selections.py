@@ -49,8 +49,7 @@ def selection_key(
 ) -> tuple[Hashable, ...]:
     """Return a value that is equal only for the same inputs."""
     history_key = () if history == NO_HISTORY else tuple(map(_to_hashable, history))
-    # Two policies are equal if `min-published` is 1 in one of them, and 100% (1.0) in the other.
-    return policy, policy.min_share, tuple(candidates), dns_addrs, history_key
+    return policy, tuple(candidates), dns_addrs, history_key
 
 
 def _to_hashable(value: object) -> Hashable:

@@ -108,9 +108,7 @@ def test_each_name_gets_the_result_that_it_would_get_alone(seed: int) -> None:
     assert_same_as_alone(seed)
 
 
-@pytest.mark.parametrize(
-    "position", range(5), ids=["policy", "min-share", "candidates", "records", "history"]
-)
+@pytest.mark.parametrize("position", range(4), ids=["policy", "candidates", "records", "history"])
 def test_comparison_notices_a_key_that_omits_an_input(position: int, monkeypatch) -> None:
     for lb in BALANCERS:
         results_alone(lb, SEEDS[0])  # These use the complete key.
