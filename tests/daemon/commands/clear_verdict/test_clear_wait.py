@@ -86,6 +86,17 @@ async def test_failure_without_an_excuse_fails_the_clear(
     assert reply.sentences[-1].endswith("fail in shop.example.org")
 
 
+async def test_timeout_groups_the_names_that_share_a_cause(autojump_clock: MockClock) -> None:
+    labels = [f"shop{i}" for i in range(7)]
+    async with leader(WWW, *map(site, labels)) as rig:
+        await rig.run("drain", WEB1)
+        for label in labels:
+            await rig.fail(label, WEB1)
+        reply = await rig.run("clear", WEB1, 5.0)
+    (line,) = [sentence for sentence in reply.sentences if "stays out of DNS" in sentence]
+    assert "for shop0.example.org, shop1.example.org, shop2.example.org and 4 more: " in line
+
+
 async def test_unchecked_names_are_counted_and_do_not_fail_the_clear(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
