@@ -23,6 +23,7 @@ from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
 from dnslb.errors import StoreError
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
@@ -38,6 +39,7 @@ from tests.fake_clock import FakeClock
 WEB1, WEB2, MAIL1, MAIL2 = (f"192.0.2.{octet}" for octet in (1, 2, 11, 12))
 SERVERS = {WEB1: "web1", MAIL1: "web1", WEB2: "web2", MAIL2: "web2"}
 TICK_S = 10.0
+NO_ROUTE = Reason("not-checked", "this machine has no route to the endpoint")
 
 
 def no_routes() -> MachineRoutes:
@@ -83,6 +85,8 @@ class DeployRig:
         """The same for those on which the leader's one-off checks time out."""
         self.rejecting: set[tuple[str, str]] = set()
         """The same for those whose responses may be a limiter's, and therefore decide no vote."""
+        self.unreachable: set[str] = set()
+        """The addresses to which the agent has no route."""
         self.queued: set[str] = set()
         """The names whose first checks are still queued at most agents, as after a restart."""
         self.check_duration_s = 0.01
@@ -145,10 +149,14 @@ class DeployRig:
         monitors = self.sim.status.monitors
         lbs = self.sim.settings.by_name
         unknown = {endpoint.monitor for name in self.queued for endpoint in lbs[name].endpoints}
+        reasons = {
+            i: NO_ROUTE for i, m in enumerate(monitors.monitors) if m.host in self.unreachable
+        }
+        unknown.update(monitors.monitors[index] for index in reasons)
         votes = bytes(
             UNKNOWN if m in unknown else self._votes.get(m, UP) for m in monitors.monitors
         )
-        report = Report("a1", monitors, votes, now.mono, now.wall)
+        report = Report("a1", monitors, votes, now.mono, now.wall, reasons=reasons)
         if self.reports_passes:
             passed = ((monitors.index_of.get(m), at) for m, at in self._passed_mono.items())
             ages_s = {index: now.mono - at for index, at in passed if index is not None}
@@ -213,7 +221,8 @@ class DeployRig:
         return votes
 
     def _results(self, monitors: Iterable[Monitor]) -> dict[Monitor, int]:
-        return {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
+        votes = {m: DOWN if (m.path[1:], m.host) in self.broken else UP for m in monitors}
+        return votes | {m: UNKNOWN for m in votes if m.host in self.unreachable}
 
     def _request(self, monitors: Sequence[Monitor]) -> None:
         self.requested += monitors

@@ -48,6 +48,20 @@ class Record(NamedTuple):
     def is_wanted(self) -> bool:
         return self.lb_view is not None and self.address in self.lb_view.desired
 
+    @property
+    def checked_record(self) -> Record:
+        """The record whose checks show whether this one works.
+
+        That is the record itself, unless it follows its server's IPv4 addresses (`votes.md` 4.16).
+        """
+        followed = {address for view in self.endpoints for address in view.followed_addresses}
+        if self.lb_view is None or not followed:
+            return self
+        address = min(followed.intersection(self.lb_view.healthy) or followed)
+        views = tuple(view for view in self.lb_view.endpoints if view.endpoint.address == address)
+        is_published = any(view.published for view in views)
+        return self._replace(address=address, is_published=is_published, endpoints=views)
+
 
 def values_in_use(status: Status) -> set[str]:
     """Return the addresses and CNAME targets that are selected, in DNS or possibly cached."""

@@ -54,7 +54,11 @@ def find_excuses(status: Status, records: Collection[Record]) -> dict[tuple[str,
     Only a server that works in some name is excused: otherwise it may not have started.
     """
     cleared = {record.address for record in records}
-    excuses = {(r.name, r.address): excuse for r in records if (excuse := _excuse_of(r, cleared))}
+    excuses = {
+        (r.name, r.address): excuse
+        for r in records
+        if (excuse := _excuse_of(r.checked_record, cleared))
+    }
     if not excuses:
         return {}
     servers = status.server_by_address
@@ -82,7 +86,8 @@ def _excuse_of(record: Record, cleared: Collection[str]) -> Excuse | None:
         return Excuse.HAS_ENOUGH
     others = (address for address in lb.addresses if address not in cleared)
     has_other_server = any(_is_other_server(lb, record.address, other) for other in others)
-    if has_other_server and lb.failing_since.keys() >= set(lb.addresses):
+    checked = {view.endpoint.address for view in lb.endpoints if not view.followed_addresses}
+    if has_other_server and lb.failing_since.keys() >= checked:
         return Excuse.FAILS_EVERYWHERE
     return None
 

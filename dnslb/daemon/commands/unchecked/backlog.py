@@ -56,7 +56,7 @@ class Backlog:
         newly_failing = []
         for name, entry in list(self.entries.items()):
             lb = status.loadbalancers.get(name)
-            if lb is None or self.address not in lb.addresses:
+            if lb is None or self.address not in lb.addresses or self._follows_server(lb):
                 del self.entries[name]
                 continue
             was_failing = entry.is_failing
@@ -73,6 +73,10 @@ class Backlog:
             elif self._is_hopeless(lb, entry, now_mono):
                 del self.entries[name]
         return newly_failing
+
+    def _follows_server(self, lb: LoadBalancerView) -> bool:
+        """Return whether the address cannot be checked, so that its server's checks decide."""
+        return any(view.followed_addresses for view in self._working_views(lb))
 
     def _has_passed(self, lb: LoadBalancerView, entry: Entry) -> bool:
         views = self._working_views(lb)
