@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from dnslb.api.text import plural
 from dnslb.model.balancers.auto_checks import is_options_check, is_website_check
-from dnslb.model.checks.check_secrets import CACHE_BUSTER
+from dnslb.model.checks.check_secrets import redact_path
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
@@ -40,8 +40,9 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
         path_tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
-        if "?" in paths[0]:  # The query may be secret.
-            path_tip = f"append &{CACHE_BUSTER} to path to add a cache-busting parameter"
+        if redact_path(paths[0]) != paths[0]:  # The path may have a secret.
+            suffix = with_unique_query(paths[0]).removeprefix(paths[0])
+            path_tip = f"append {suffix} to path to add a cache-busting parameter"
         if any(map(is_options_check, monitors)):
             return f"{path_tip} (OPTIONS requests are cached too)"
         return (

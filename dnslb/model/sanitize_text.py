@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import re
 
+from dnslb.model.path_tokens import abbreviate_path
+
 MESSAGE_LENGTH_MAX = 200
 EXCERPT_LENGTH_MAX = 80
 _SECRET_PATTERN = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 _BEFORE_QUERY_RE = re.compile(r"[^?]*\?(?=.)", re.DOTALL)
+_HTTP_PATH_RE = re.compile(r"(https?://[^/?]*)(/[^?]*)", re.IGNORECASE)
 _BEFORE_ARGUMENTS_RE = re.compile(r"\s*\S+\s(?=\s*\S)")
 
 
 def without_arguments(text: str) -> str:
-    """Return invalid input for an error, with ``...`` for what may be a query or arguments.
+    """Return invalid input for an error, with ``...`` for what may be a token, query or arguments.
 
     Those may contain a secret. The input cannot be parsed, so any text that has a slash or an
     option counts as a command.
     """
     if ("/" in text or " -" in text) and (match := _BEFORE_ARGUMENTS_RE.match(text)):
         text = f"{match[0]}..."
+    text = _HTTP_PATH_RE.sub(lambda url: url[1] + abbreviate_path(url[2]), text)
     match = _BEFORE_QUERY_RE.match(text)
     return f"{match[0]}..." if match else text
 

@@ -14,6 +14,7 @@ from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS, Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
+from dnslb.model.path_tokens import abbreviate_path
 
 ITEMS_SHOWN_MAX = 10
 _ANY_SERVER = "SERVER"
@@ -122,13 +123,12 @@ def _describe_url_check(endpoint: Endpoint, host: str) -> str:
 
 
 def _shown_path(monitor: Monitor) -> str:
-    """Return a check's path or program. A query or an argument may hold a secret."""
+    """Return a check's path or program. Its tokens, query and arguments may be secret."""
     if monitor.protocol == EXEC:
         return monitor.argv[0]
-    path, separator, _ = monitor.path.partition("?")
     if monitor.protocol in HTTP_PROTOCOLS:
-        path = path or DEFAULT_PATH
-    return f"{path}?..." if separator else path
+        return abbreviate_path(monitor.path or DEFAULT_PATH)
+    return monitor.path
 
 
 def _describe_options(monitor: Monitor, host: str) -> str:

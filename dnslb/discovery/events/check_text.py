@@ -9,6 +9,7 @@ from dnslb.api.text import join_limited
 from dnslb.discovery.kubernetes.declaring_objects import PATH_ANNOTATION
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.path_tokens import abbreviate_path, split_parameters
 from dnslb.model.views.status import EndpointView, Status
 
 _ADDRESSES_SHOWN_MAX = 3
@@ -53,12 +54,12 @@ def _describe_request(monitor: Monitor) -> str:
     target = f"{monitor.protocol.upper()} on port {monitor.port}"
     if monitor.protocol not in HTTP_PROTOCOLS:
         return target
-    return f"{target}, path {_without_query(monitor.path) or '/'}"
+    return f"{target}, path {abbreviate_path(_without_query(monitor.path)) or '/'}"
 
 
 def _without_query(url: str) -> str:
     """Remove the part of a URL that may have a token."""
-    return url.partition("?")[0]
+    return split_parameters(url)[0]
 
 
 def _usual_reason(endpoint: EndpointView, status: Status) -> Reason | None:

@@ -15,7 +15,7 @@ from dnslb.model.balancers.redacted_checks import (
     redact_load_balancer,
     redact_monitor,
 )
-from dnslb.model.checks.check_secrets import redact_query
+from dnslb.model.checks.check_secrets import redact_path
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import State
 
@@ -73,8 +73,12 @@ def _redact_names(names: DeclaredNames) -> DeclaredNames:
 
 
 def _redact_declaration(entry: Declaration) -> Declaration:
-    return entry._replace(path=redact_query(entry.path), targets=_redact_targets(entry.targets))
+    return entry._replace(path=redact_path(entry.path), targets=_redact_targets(entry.targets))
 
 
 def _redact_targets(targets: _Targets) -> _Targets:
-    return tuple(t._replace(path=redact_query(t.path)) if "?" in t.path else t for t in targets)
+    return tuple(t._replace(path=redact_path(t.path)) if _has_http_path(t) else t for t in targets)
+
+
+def _has_http_path(target: Target) -> bool:
+    return bool(target.path) and target.protocol != "dns"

@@ -115,7 +115,7 @@ def _parse_id(text: str) -> str:
     monitor, host = _parse_monitor(normalize_url(label)), _parse_host(address)
     # In a query or an argument, as in ?token=abc, the = is part of the check.
     could_be_id = host != monitor.host and (host == address or not host.endswith("."))
-    if ("?" in monitor.path or " " in monitor.path) and not could_be_id:
+    if any(separator in monitor.path for separator in "?; ") and not could_be_id:
         raise InvalidValue("not an endpoint id")
     return Endpoint(monitor, host).id
 

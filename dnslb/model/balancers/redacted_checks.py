@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
-from dnslb.model.checks.check_secrets import redact_query, redact_value
+from dnslb.model.checks.check_secrets import redact_path, redact_value
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 
@@ -46,7 +46,7 @@ def redact_load_balancer(lb: LoadBalancer) -> LoadBalancer:
     checks = lb.auto_checks
     templates = (template for source in lb.sources for template in source.patterns)
     endpoints = (*lb.endpoints, *lb.removed, *checks.servers, *templates)
-    options_path = redact_query(checks.options_path)
+    options_path = redact_path(checks.options_path)
     has_secrets = any(may_have_secrets(endpoint.monitor) for endpoint in endpoints)
     if not has_secrets and options_path == checks.options_path:
         return lb

@@ -13,14 +13,16 @@ import re
 import shlex
 
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.path_tokens import TOKEN_LENGTH_MIN, is_token, split_parameters
 
 CACHE_BUSTER = "dnslb-unique"
 """The query parameter that gets a new value in each request. It is no secret."""
 _MARKER = "redacted"
 _DIGEST_BYTES = 4
 _REDACTED_RE = re.compile(rf"{_MARKER}-[0-9a-f]{{{2 * _DIGEST_BYTES}}}")
-_DIGEST_IN_TEXT_RE = re.compile(rf"(?<=[? ]{_MARKER})-[0-9a-f]{{1,{2 * _DIGEST_BYTES}}}\b")
+_DIGEST_IN_TEXT_RE = re.compile(rf"(?<=[?;/ ]{_MARKER})-[0-9a-f]{{1,{2 * _DIGEST_BYTES}}}\b")
 """Also matches a digest at which a message was cut off."""
+_LONG_SEGMENT_RE = re.compile(rf"[^/]{{{TOKEN_LENGTH_MIN},}}")
 _PUBLIC_ARGUMENT_RE = re.compile(r"\{host\}|\{port\}|-[A-Za-z]")
 _SHOWN_LENGTH_MAX = 900
 """Leaves room for the digest within the length limits of a path and a command."""
@@ -33,13 +35,24 @@ def redact_value(text: str) -> str:
     return f"{_MARKER}-{digest_of(text, _DIGEST_BYTES).hex()}"
 
 
-def redact_query(path: str) -> str:
-    """Return a request's path with a placeholder for its query."""
-    location, _, query = path.partition("?")
-    if query in ("", CACHE_BUSTER):
-        return path
-    secret = query.removesuffix(f"&{CACHE_BUSTER}")
-    return f"{location[:_SHOWN_LENGTH_MAX]}?{redact_value(secret)}{query[len(secret) :]}"
+def redact_path(path: str) -> str:
+    """Return an HTTP request's path with placeholders for its tokens and for its parameters."""
+    location, separator, parameters = split_parameters(path)
+    shown = _LONG_SEGMENT_RE.sub(_redact_segment, location)
+    if shown != location and len(shown) > _SHOWN_LENGTH_MAX:
+        shown = f"/{redact_value(location)}"
+    if parameters in ("", CACHE_BUSTER):
+        return f"{shown}{separator}{parameters}"
+    secret = parameters.removesuffix(f"&{CACHE_BUSTER}")
+    if separator == ";":
+        secret = secret.removesuffix(f"?{CACHE_BUSTER}")
+    return (
+        f"{shown[:_SHOWN_LENGTH_MAX]}{separator}{redact_value(secret)}{parameters[len(secret) :]}"
+    )
+
+
+def _redact_segment(match: re.Match[str]) -> str:
+    return redact_value(match[0]) if is_token(match[0]) else match[0]
 
 
 def redact_arguments(command: str) -> str:

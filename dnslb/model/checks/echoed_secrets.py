@@ -13,8 +13,9 @@ from functools import partial
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.exec_check import EXEC
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.escapes import Span, decodings, find_in_decodings
+from dnslb.model.path_tokens import is_token, split_parameters
 from dnslb.model.redaction import REDACTED, Scrubber, header_secrets
 from dnslb.model.sanitize_text import single_line
 
@@ -87,8 +88,10 @@ def _secret_fields(monitor: Monitor) -> Iterator[str]:
     """Yield the settings of a check that may contain a secret."""
     if monitor.protocol == EXEC:
         yield from shlex.split(monitor.path)[1:]
-    else:
-        yield from _query_values(monitor.path.partition("?")[2])
+    elif monitor.protocol in HTTP_PROTOCOLS:
+        location, _, parameters = split_parameters(monitor.path)
+        yield from filter(is_token, location.split("/"))
+        yield from _query_values(parameters)
     yield monitor.send
     if monitor.password is not None:
         yield monitor.password.value
