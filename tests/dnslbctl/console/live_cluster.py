@@ -125,6 +125,8 @@ class LiveCluster:
         return False
 
     def _clear_overrides(self) -> None:
+        # A member that cannot reach the leader refuses to report that there are no overrides.
+        self.cluster.wait(lambda: self.cluster.ctl(WATCHED_MEMBER, "overrides").returncode == 0)
         for override in self.cluster.ctl_json(WATCHED_MEMBER, "overrides"):
             args = ["resume"] if override["kind"] == "pause" else ["clear", override["endpoint"]]
             result = self.cluster.ctl(WATCHED_MEMBER, "--yes", *args)
