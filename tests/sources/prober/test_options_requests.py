@@ -7,7 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import expand_check, page_interval_s, template_endpoint
+from dnslb.model.balancers.auto_checks import (
+    AutoCheck,
+    detection_checks,
+    expand_check,
+    page_interval_s,
+    template_endpoint,
+)
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
@@ -17,22 +23,30 @@ from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
 HANG = "hang"
 CLOSED = "closed"
+HTTP = AutoCheck("http", 80)
 
 
 class CacheSim(ScheduleSim):
-    """Two servers. ``statuses`` has the first one's response to each method, by default 200."""
+    """Two servers. ``statuses`` has the first one's response to each method, by default 200.
 
-    def __init__(self, name_count=1, memory=None, options_path="", path="/", **statuses):
+    ``other_statuses`` has the second one's, and ``options_by_name`` the exceptions on both.
+    """
+
+    def __init__(
+        self, name_count=1, memory=None, options_path="", path="/", check=HTTPS, **statuses
+    ):
         self.interval_s = page_interval_s(name_count) if name_count > 10 else 10.0
-        servers = (
+        self.servers = [
             template_endpoint(f"s{n}.example.org", address, path, interval_s=self.interval_s)
             for n in range(name_count)
             for address in (A, B)
-        )
-        endpoints = (e for server in servers for e in expand_check(server, HTTPS, options_path))
+        ]
+        endpoints = (e for server in self.servers for e in expand_check(server, check, options_path))
         monitors = dict.fromkeys(endpoint.monitor for endpoint in endpoints)
         self.pages = [m for m in monitors if m.host == A and m.kind == "website"]
         self.statuses = statuses
+        self.other_statuses = {}
+        self.options_by_name = {}
         self.requests = []
         super().__init__(
             monitor_list(*monitors), self._respond, accepts_connections=True, memory=memory
@@ -42,7 +56,9 @@ class CacheSim(ScheduleSim):
         if monitor.protocol == "tcp":
             return PASS_RESULT, 0.01
         method = monitor.http.method if monitor.http else "GET"
-        status = self.statuses.get(method, 200) if monitor.host == A else 200
+        status = (self.statuses if monitor.host == A else self.other_statuses).get(method, 200)
+        if method == "OPTIONS":
+            status = self.options_by_name.get(monitor.host_header, status)
         if monitor.host == A and monitor.kind == "website":
             self.requests.append((now, method))
         if status == HANG:
@@ -59,6 +75,21 @@ class CacheSim(ScheduleSim):
         self.requests = []
         self.run_until(self.now + seconds)
         return self
+
+    def switch_to(self, endpoints, generation=0):
+        monitors = [replace(e.monitor, generation=generation) for e in endpoints]
+        self.pages = [m for m in monitors if m.host == A and m.kind == "website"]
+        self.schedule.set_monitors(monitor_list(*monitors), self.now)
+        self.reports.clear()
+        return self
+
+    def learn(self, generation=1):
+        return self.switch_to(detection_checks(self.servers), generation)
+
+    @property
+    def published(self):
+        """The names in which the first server has a vote that does not withdraw it."""
+        return {m.host_header for m in self.pages if not self.schedule.probes[m].vote.is_out}
 
     def settled(self):
         return self.run(4 * self.interval_s + 3)
@@ -187,3 +218,96 @@ def test_learn_ends_a_refusal():
 
 def test_options_path_makes_it_needless():
     assert set(CacheSim(options_path="/app").run(100).methods) == {"GET"}
+
+
+@pytest.mark.parametrize("check", [HTTP, HTTPS])
+@pytest.mark.parametrize("failure", [502, HANG])
+def test_learn_does_not_end_the_failure_of_one_server(check, failure):
+    sim = CacheSim(check=check).settled().run(40, OPTIONS=failure)
+    for generation in (1, 2):
+        assert UP not in sim.learn(generation).run(60).ever_voted()
+    assert sim.run(40, OPTIONS=200).votes == {UP}
+
+
+def test_move_to_https_does_not_end_the_failure():
+    sim = CacheSim(check=HTTP).settled().run(22, OPTIONS=502)
+    sim.switch_to(e for server in sim.servers for e in expand_check(server, HTTPS))
+    assert UP not in sim.run(60).ever_voted()
+    assert sim.run(25, OPTIONS=200).votes == {UP}
+
+
+@pytest.mark.parametrize("check", [HTTP, HTTPS])
+@pytest.mark.parametrize("response", [405, 500, HANG])
+def test_learn_accepts_that_options_no_longer_works_on_any_server(check, response):
+    sim = CacheSim(check=check).settled()
+    sim.other_statuses["OPTIONS"] = response
+    assert sim.run(60, OPTIONS=response).votes == ({UP} if response == 405 else {DOWN})
+    sim.learn().run(40)
+    assert {probe.vote.value for probe in sim.schedule.probes.values()} == {UP}
+    assert DOWN not in sim.switch_to(detection_checks(sim.servers), 1).run(100).ever_voted()
+
+
+def test_learn_accepts_a_failure_of_options_while_the_other_server_is_down():
+    sim = CacheSim().settled()
+    sim.other_statuses = {"GET": CLOSED, "OPTIONS": CLOSED}
+    assert sim.run(22, OPTIONS=500).votes == {DOWN}
+    assert sim.learn().run(40).votes == {UP}
+
+
+def test_earlier_learn_does_not_excuse_a_later_failure_of_the_other_server():
+    sim = CacheSim().settled().run(22, OPTIONS=502).learn().run(30)
+    sim.other_statuses["OPTIONS"] = 502
+    assert UP not in sim.run(100).ever_voted()
+
+
+def partly_tried(memory=None):
+    """Return servers with 100 names, of which about 15 have passed OPTIONS."""
+    sim = CacheSim(100, memory).run(105)
+    assert 10 <= sim.methods.count("OPTIONS") <= 20
+    return sim
+
+
+@pytest.mark.parametrize(("failure", "limit_s"), [(502, 15), (HANG, 45)])
+def test_untried_websites_follow_a_server_that_fails_options(failure, limit_s):
+    sim = partly_tried()
+    assert not sim.run(limit_s, OPTIONS=failure).published
+    sim.reports.clear()
+    assert UP not in sim.run(400).ever_voted()
+    assert sim.run(30, OPTIONS=200).votes == {UP}
+    sim.run(6 * sim.interval_s)
+    # Only the trial that has revealed the failure has to wait for an hour.
+    assert sum(not sim.schedule.probes[page].options.has_passed for page in sim.pages) <= 1
+
+
+@pytest.mark.parametrize("response", [200, 405])
+def test_untried_website_that_needs_no_application_returns(response):
+    sim = partly_tried()
+    untried = [page for page in sim.pages if not sim.schedule.probes[page].options.has_passed]
+    name = max(untried, key=lambda page: sim.schedule.probes[page].phase).host_header
+    sim.options_by_name[name] = response
+    assert sim.run(120, OPTIONS=502).published == {name}
+    assert sim.run(400).published == {name}
+
+
+def test_restart_does_not_return_the_untried_websites_of_a_failed_server():
+    memory = WebsiteMemory({}, {})
+    partly_tried(memory).run(30, OPTIONS=502)
+    sim = CacheSim(100, memory, OPTIONS=502).run(300)
+    assert not sim.published
+    assert UP not in sim.ever_voted()
+    assert CacheSim(100, memory).run(20).votes == {UP}
+
+
+def test_website_that_always_fails_options_does_not_affect_its_server():
+    sim = CacheSim(60)
+    sim.options_by_name = {f"s{n}.example.org": 500 for n in range(0, 60, 3)}
+    without_options = CacheSim(60, path="/health").run(600).methods
+    assert len(sim.run(600).methods) <= len(without_options) + 2 * 10
+    assert DOWN not in sim.ever_voted()
+
+
+def test_failed_trial_does_not_provoke_a_refusal_from_every_website():
+    sim = partly_tried()
+    untried = [page for page in sim.pages if not sim.schedule.probes[page].options.has_passed]
+    sim.options_by_name = {page.host_header: 500 for page in untried}
+    assert sim.run(30, OPTIONS=405).methods.count("OPTIONS") == 2

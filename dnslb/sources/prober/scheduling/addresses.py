@@ -117,13 +117,14 @@ class Addresses:
         covered_names = {probe.monitor.host_header for probe in filter(_is_options_check, websites)}
         for probe in websites:
             monitor = probe.monitor
-            is_covered = monitor.host_header in covered_names
-            if is_covered or probe.is_http_candidate or not may_use_options(monitor):
+            if not may_use_options(monitor):
+                probe.options = None
+            elif monitor.host_header in covered_names:
+                # One-off checks would otherwise go on sending what the agent no longer does.
+                WebsiteOptions.of(monitor, self._memory.working).forget()
                 probe.options = None
             elif probe.options is None:
-                probe.options = WebsiteOptions(
-                    self._memory.working, website_key(monitor), monitor.generation
-                )
+                probe.options = WebsiteOptions.of(monitor, self._memory.working)
 
     def _assign_samples(
         self,
@@ -189,7 +190,8 @@ class Addresses:
             # A reload may have added ``options-path`` while OPTIONS was in flight.
             return None if probe.sends_options else result
         methods = self.by_host[probe.monitor.host].methods
-        return methods.interpret(probe, result, now, was_connected=was_connected)
+        sample = self.sample_by_website.get(probe)
+        return methods.interpret(probe, sample, result, now, was_connected=was_connected)
 
     def record_end(self, probe: Probe, now: float) -> None:
         if self.by_host[probe.monitor.host].has_work:

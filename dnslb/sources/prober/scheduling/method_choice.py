@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from dnslb.model.balancers.auto_checks import is_application_failure
+from dnslb.model.balancers.auto_checks import detection_result, is_application_failure
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.votes.health import DOWN, UNKNOWN
 from dnslb.sources.prober.limiter_rules import BAN_STATUSES
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.options_requests import (
@@ -35,6 +37,8 @@ class MethodChoice:
     def __init__(self) -> None:
         self._was_last_options = False
         self._next_trial_at = -NEVER
+        # Whether the latest trial got a 5xx or timed out, which the server's failure may explain.
+        self._has_trial_failed = False
         # When a website that had passed a trial has refused that request, the others may do so too.
         self._paused_until = -NEVER
 
@@ -56,17 +60,47 @@ class MethodChoice:
         if options.has_passed and _may_confirm_options_failure(probe, failed_method):
             options.next_method = "GET"  # Otherwise a long outage would displace all of those.
             return "OPTIONS"
-        if not is_routine or failed_method is not None or now < self._paused_until:
+        if probe.is_http_candidate or now < self._paused_until:
             return "GET"
+        if sample is not None and sample.is_down_for_options:
+            return self._choose_during_failure(probe, options, now)
+        if not is_routine or failed_method is not None:
+            return "GET"
+        return self._alternate(probe, options, sample, now)
+
+    def _alternate(
+        self, probe: Probe, options: WebsiteOptions, sample: Sample | None, now: float
+    ) -> Method:
         may_send = options.is_usable(now) and (options.has_passed or now >= self._next_trial_at)
         follows_options = probe.sends_options or (sample is not None and self._was_last_options)
         self._was_last_options = may_send and not follows_options
         if self._was_last_options and not options.has_passed:
-            self._next_trial_at = now + REFUSAL_GAP_S  # A pass lifts this.
+            self._start_trial(now)
         return "OPTIONS" if self._was_last_options else "GET"
 
+    def _choose_during_failure(self, probe: Probe, options: WebsiteOptions, now: float) -> Method:
+        """Try OPTIONS for a website that is presumed down, because no GET can end that."""
+        if not probe.vote.is_presumed_down or probe.sends_options or probe.lacks_first_result:
+            return "GET"
+        is_rejected = probe.website is not None and probe.website.budget.has_recent_rejection(now)
+        may_try = self._has_trial_failed or now >= self._next_trial_at
+        if is_rejected or not (may_try and options.is_usable(now)):
+            return "GET"
+        self._start_trial(now)
+        return "OPTIONS"
+
+    def _start_trial(self, now: float) -> None:
+        self._next_trial_at = now + REFUSAL_GAP_S  # A pass lifts this.
+        self._has_trial_failed = False
+
     def interpret(
-        self, probe: Probe, result: CheckResult, now: float, *, was_connected: bool
+        self,
+        probe: Probe,
+        sample: Sample | None,
+        result: CheckResult,
+        now: float,
+        *,
+        was_connected: bool,
     ) -> CheckResult | None:
         """Return what a result means for the website; None if a GET has to show that."""
         if (options := probe.options) is None or result.healthy is None:
@@ -80,6 +114,12 @@ class MethodChoice:
             return result
         if options.is_failing and _may_be_ban(probe, result, now):
             return CheckResult(False, Reason("status", status=result.http_status))
+        if classify(result) == "failure" and not (options.has_passed or options.is_failing):
+            self._has_trial_failed = True
+            if sample is not None and sample.is_down_for_options and options.front_page:
+                return options.front_page  # The website goes on following its server.
+            if sample is not None:
+                sample.record_failed_trial(now)
         return self._interpret_answer(probe, options, result, now)
 
     def _interpret_answer(
@@ -91,6 +131,8 @@ class MethodChoice:
         elif answer in ("refusal", "unclear") and options.has_passed:
             self._paused_until = now + REFUSAL_GAP_S
         options.record_answer(answer, now)
+        if options.has_failed_before_learn:
+            _apply_learn(probe, options)
         if options.is_failing:
             return CheckResult(
                 False, result.reason._replace(detail=result.reason.detail + _FAILURE_DETAIL)
@@ -117,7 +159,7 @@ class MethodChoice:
             return False
         if now < redirect.retry_at and not _is_followed_elsewhere(probe):
             return False
-        self._next_trial_at = now + REFUSAL_GAP_S  # A pass lifts this.
+        self._start_trial(now)
         return True
 
     def interpret_following(
@@ -143,6 +185,28 @@ class MethodChoice:
         redirect.record_refusal(now)
         probe.require_check(now)
         return None
+
+
+def _apply_learn(probe: Probe, options: WebsiteOptions) -> None:
+    """Accept a failure of OPTIONS as intended if the website fails on all of its servers."""
+    servers = (*probe.siblings, *probe.other_family)
+    others = [other for other in servers if not _fails_for_clients(other)]
+    if not others:
+        for server in servers:
+            if server.options is not None:
+                server.options.forget()
+    elif any(other.vote.value != UNKNOWN for other in others):
+        options.keep_failure()
+
+
+def _fails_for_clients(probe: Probe) -> bool:
+    """Return whether a website that has worked on this port now fails with either method."""
+    if probe.options is None or not probe.options.was_tried:
+        return False
+    if probe.options.is_failing:
+        return True
+    result = detection_result(Endpoint(probe.monitor, probe.monitor.host), probe.vote.reason)
+    return probe.vote.value == DOWN and result.fails_for_clients
 
 
 def _is_followed_elsewhere(probe: Probe) -> bool:

@@ -16,6 +16,9 @@ A website follows the latest change until it has a result of its own from after 
 - When the server is up again, so is every website that worked before the failure. That also
   holds if the agent has restarted meanwhile.
 
+While the server fails OPTIONS, a GET that passes is no such result, because a cache may have served
+it. That does not apply to a static file, or to a website that refuses OPTIONS.
+
 A website that fails by itself is *broken*. It counts once, and follows no recovery.
 """
 
@@ -82,6 +85,11 @@ class Sample:
         self._passes_in_a_row = SETTLING_PASS_COUNT
         self._sampled_at = NEVER
         self._last_failed_method: Method = "GET"
+        self._suspected_at = -NEVER
+        if working.get(self._options_key):
+            # The first checks would otherwise get cached pages, and end the stored failure.
+            self._last_failed_method = "OPTIONS"
+            self._passes_in_a_row = 0
 
         # The websites that have failed with the server, or so recently that they may have.
         self._failed = Lane()
@@ -95,8 +103,15 @@ class Sample:
         # When the latest check began that a failed website passed. Its end would prove less,
         # because a server that stops gracefully still responds after it has closed its port.
         self._worked_at = -NEVER
-        # The other servers for which the websites here have been presumed down.
+        # The other servers that pass the failed websites, and those of them for which the current
+        # websites have been presumed down.
         self._working_hosts: set[str] = set()
+        self._applied_hosts: set[str] = set()
+
+    @property
+    def _options_key(self) -> str:
+        """The key under which `is_down_for_options` is stored."""
+        return f"{self._key} fails OPTIONS"
 
     def set_websites(self, websites: Sequence[Probe]) -> None:
         self._websites = websites
@@ -104,7 +119,7 @@ class Sample:
         for lane in (self.backlog, self._failed):
             for website in [website for website in lane if website not in current]:
                 del lane[website]
-        self._working_hosts.clear()  # The new websites have yet to follow.
+        self._applied_hosts.clear()  # The new websites have yet to follow.
         checks_per_s = sum(1 / website.monitor.interval_s for website in websites)
         self._gap_s = GAP_S_MAX if checks_per_s * GAP_S_MAX >= 1 else NEVER
 
@@ -125,6 +140,10 @@ class Sample:
         """The request with which the server has failed, or may have; None if it seems to work."""
         is_settled = not self.is_down and self._passes_in_a_row >= SETTLING_PASS_COUNT
         return None if is_settled else self._last_failed_method
+
+    @property
+    def is_down_for_options(self) -> bool:
+        return self.is_down and self._last_failed_method == "OPTIONS"
 
     def urgent_check(self, now: float, stalled_s: float, *, may_be_limited: bool) -> Probe | None:
         """Return the website that should get the address's next turn, if a question is open."""
@@ -169,7 +188,7 @@ class Sample:
         available = filter(_is_available, self._websites)
         websites = [w for w in available if self._is_expected_to_work(w, w.vote.value)]
         if self.failed_method == "OPTIONS":  # A cache may answer for the others.
-            return [w for w in websites if w.options and w.options.has_passed] or websites
+            return list(filter(_has_passed_options, websites)) or websites
         return websites
 
     def _pick(self, websites: Sequence[Probe], now: float) -> Probe | None:
@@ -241,10 +260,50 @@ class Sample:
             self.backlog.pop(website, None)
         return failed
 
+    def record_failed_trial(self, now: float) -> None:
+        """Find out from a website that has passed OPTIONS whether the server has failed.
+
+        Regular checks could take a whole interval to return to one.
+        """
+        if self.failed_method is None and self._can_confirm_with_options:
+            self._suspect("OPTIONS", now)
+            self._passes_in_a_row = SETTLING_PASS_COUNT - 1
+
+    def _suspect(self, method: Method, now: float) -> None:
+        if self.failed_method is None:
+            self._suspected_at = now
+        if not self.is_down_for_options:  # Cached pages expire one by one.
+            self._last_failed_method = method
+
+    @property
+    def _can_confirm_with_options(self) -> bool:
+        websites = filter(_has_passed_options, self._websites)
+        return any(self._is_expected_to_work(w, w.vote.value) for w in websites if not _is_rejected(w))
+
+    def _may_be_cached(self, website: Probe) -> bool:
+        """Return whether a website's pass says nothing about the failure that the sample sees."""
+        if self.failed_method != "OPTIONS" or website.options is None:
+            return False
+        return website.vote.state == "up" and website.options.may_hide_failure(self._suspected_at)
+
     def record_result(
         self, website: Probe, old_state: VoteState, now: float, *, has_passed: bool
     ) -> list[Probe]:
         """Act on a conclusive result, and return the websites whose vote that has changed."""
+        may_be_cached = has_passed and self._may_be_cached(website)
+        if may_be_cached and not self.is_down and self._can_confirm_with_options:
+            self.load.record_result(website, has_passed=True)
+            _remember(website, has_worked=True)
+            self._failed.pop(website, None)
+            return []
+        changed = self._count_result(website, old_state, now, has_passed=has_passed)
+        if may_be_cached and self.is_down and _works_on(website, self._working_hosts):
+            website.vote.presume_failure(now)
+        return changed
+
+    def _count_result(
+        self, website: Probe, old_state: VoteState, now: float, *, has_passed: bool
+    ) -> list[Probe]:
         self.load.record_result(website, has_passed=has_passed)
         if website.vote.value == UP and has_passed:
             _remember(website, has_worked=True)
@@ -308,8 +367,8 @@ class Sample:
             self._count_failure(website, now)
 
     def _count_failure(self, website: Probe, now: float) -> None:
+        self._suspect("OPTIONS" if website.sends_options else "GET", now)
         self._passes_in_a_row = 0
-        self._last_failed_method = "OPTIONS" if website.sends_options else "GET"
         # A check that a failure elsewhere has prompted is no random pick, and would make a few
         # broken websites look like most. It counts only if it continues the sample's own failures.
         if not website.was_prompted or (self._results and self._results[-1] is not None):
@@ -358,13 +417,17 @@ class Sample:
     # -------------------------------------------------------------------- changes of health
 
     def _change(self, now: float, *, is_down: bool) -> None:
-        self.is_down = is_down
+        was_down, self.is_down = self.is_down, is_down
         self._working[self._key] = not is_down
+        if self.is_down_for_options or self._working.get(self._options_key):
+            self._working[self._options_key] = self.is_down_for_options
         self._passed_since_restart = None
         self._changed_at = now
         self._start_counting_again()
         self._recovered.clear()
-        self._working_hosts.clear()
+        self._applied_hosts.clear()
+        if not (is_down and was_down):
+            self._working_hosts.clear()
 
     def _presume_failures(self, now: float) -> list[Probe]:
         """Presume the websites down for which another server works.
@@ -379,15 +442,16 @@ class Sample:
             if sibling.vote.state == "up" and sibling.vote.passed_at >= website.vote.changed_at
         )
         new_hosts = {host for host, count in pass_counts.items() if count >= CONTRAST_COUNT}
-        new_hosts -= self._working_hosts
+        new_hosts -= self._applied_hosts
         if not new_hosts:
             return []
         self._working_hosts |= new_hosts
+        self._applied_hosts |= new_hosts
         presumed = [
             website
             for website in self._websites
-            if _may_be_presumed_down(website, self._changed_at)
-            if any(s.monitor.host in new_hosts and not s.vote.is_out for s in website.siblings)
+            if not website.vote.is_presumed_down and _works_on(website, new_hosts)
+            if _lacks_result(website, self._changed_at) or self._may_be_cached(website)
         ]
         for website in presumed:
             website.vote.presume_failure(now)
@@ -427,8 +491,19 @@ def _check_order(website: Probe) -> tuple[float, float]:
 
 def _is_available(website: Probe) -> bool:
     """Return whether a check could start now, and is not already planned for another reason."""
-    is_rejected = website.website is not None and website.website.is_rejected
-    return website.state == "idle" and not (website.is_confirming or is_rejected)
+    return website.state == "idle" and not (website.is_confirming or _is_rejected(website))
+
+
+def _is_rejected(website: Probe) -> bool:
+    return website.website is not None and website.website.is_rejected
+
+
+def _has_passed_options(website: Probe) -> bool:
+    return website.options is not None and website.options.has_passed
+
+
+def _works_on(website: Probe, hosts: Container[str]) -> bool:
+    return any(s.monitor.host in hosts and not s.vote.is_out for s in website.siblings)
 
 
 def _has_worked(website: Probe) -> bool | None:
@@ -448,13 +523,12 @@ def _may_have_failed_with_server(website: Probe) -> bool:
     return reason is not None and (reason.kind in ("timeout", "refused") or reason.status >= 500)
 
 
-def _may_be_presumed_down(website: Probe, changed_at: float) -> bool:
+def _lacks_result(website: Probe, changed_at: float) -> bool:
     vote = website.vote
     if vote.value == UP:
-        return vote.passed_at < changed_at and not vote.is_presumed_down
+        return vote.passed_at < changed_at
     is_undecided = not website.has_result or vote.state == "unknown-failing"
-    is_unchecked = vote.value == UNKNOWN and website.is_infrequent and is_undecided
-    return is_unchecked and not vote.is_presumed_down
+    return vote.value == UNKNOWN and website.is_infrequent and is_undecided
 
 
 def _follows_recovery(website: Probe) -> bool:
