@@ -8,23 +8,32 @@ import trio
 
 from dnslb.advice.check_failures import describe_limiter, describe_presumed_ban
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.application_request import find_application_request
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.check_services import Pace
 from dnslb.sources.prober.one_off_budget import OneOffBudget
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 
 
 class FirstResults:
     """Runs checks until ``deadline``, each in one of ``slots``. ``websites`` use HTTP."""
 
     def __init__(
-        self, websites: Collection[Monitor], slots: trio.CapacityLimiter, deadline: float
+        self,
+        websites: Collection[Monitor],
+        slots: trio.CapacityLimiter,
+        deadline: float,
+        memory: WebsiteMemory,
     ) -> None:
         self.results: dict[Monitor, CheckResult] = {}
         """Each is stored as soon as it arrives, because the time limit may cancel what follows."""
+        self.application_failures: dict[Monitor, CheckResult] = {}
+        """For checks that have passed: the failure of the application behind the page."""
         self.started: set[Monitor] = set()
         self._websites = websites
         self._slots = slots
+        self._memory = memory
         self._budget = OneOffBudget(slots, deadline)
 
     def limiter_status(self, monitor: Monitor) -> int:
@@ -55,12 +64,35 @@ class FirstResults:
         result = await self._budget.send(monitor.host, request, lambda result: result.http_status)
         if result is not None:
             self.results[monitor] = result
+            if result.healthy:
+                await self._check_application(monitor, context)
+
+    async def _check_application(self, monitor: Monitor, context: CheckContext) -> None:
+        """Check the application behind a page. Behind a limiter, only confirm a failure."""
+        request = find_application_request(monitor, self._memory)
+        if request is None:
+            return
+
+        async def send(pace: Pace) -> CheckResult:
+            return await check_once(request.monitor, context._replace(pace=pace))
+
+        response = await self._budget.send(
+            monitor.host,
+            send,
+            lambda result: result.http_status,
+            is_optional=not request.is_failing,
+        )
+        if response is not None and (failure := request.failure_in(response)):
+            self.application_failures[monitor] = failure
 
     def discard_rejections(self) -> None:
         """Treat the checks that a limiter has rejected or delayed as skipped.
 
         A presumed ban excuses no failure of a configured path, which may really be forbidden.
         """
+        for monitor, failure in list(self.application_failures.items()):
+            if 0 < failure.http_status == self._budget.limiter_status(monitor.host):
+                del self.application_failures[monitor]
         for monitor in self._websites:
             if status := self.limiter_status(monitor):
                 self.started.discard(monitor)

@@ -1,6 +1,6 @@
-"""Lets ``dnslb check`` judge bare addresses by the checks that the running daemon has stored.
+"""Lets ``dnslb check`` judge endpoints by what the daemon and its agent have stored.
 
-Detecting them afresh would accept whatever the servers return now, also during an outage.
+Starting afresh would accept whatever the servers return now, also during an outage.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from dnslb.cli.framework.control_client import (
 from dnslb.config.config import Config
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.balancers.auto_checks import AutoCheck, is_applicable
+from dnslb.sources.prober.agent_memory import AgentMemory
 
 _WAIT_S_MAX = 3.0
 
@@ -65,6 +66,18 @@ async def fetch_stored_checks(config: Config) -> StoredChecks:
         for address, reason in message["down"].items()
     }
     return StoredChecks(applicable_checks, failures, [])
+
+
+def read_agent_memory(config: Config) -> tuple[AgentMemory, list[str]]:
+    """Return what the daemon's agent has stored, and a warning if this user may not read that."""
+    directory = config.state_dir
+    if os.access(directory, os.X_OK):
+        return AgentMemory(directory), []
+    warning = (
+        f"no permission to read the agent's earlier results in {directory}, so a check may pass "
+        "that the daemon fails; run dnslb check as the daemon's user"
+    )
+    return AgentMemory(), [warning] if os.path.exists(directory) else []
 
 
 def _to_check(message: DetectedCheck) -> AutoCheck:

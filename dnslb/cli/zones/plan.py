@@ -65,6 +65,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
+from dnslb.sources.prober import agent_memory
 
 USAGE = PLAN_PAGE.usage
 OBSERVE_TIMEOUT_S = 300.0
@@ -295,13 +296,16 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     """
     state_dir = directory / "state"
     state_dir.mkdir(mode=0o700)
-    state_file = config.state_dir / "state.json"
+    file_names = list(agent_memory.FILE_NAMES)
     raft_config = config.raft
     if raft_config is not None:
         copy_store(raft_config.directory, state_dir)
         raft_config = replace(raft_config, directory=state_dir)
-    elif exists(state_file):
-        shutil.copyfile(state_file, state_dir / state_file.name)
+    else:
+        file_names.append("state.json")
+    for name in file_names:
+        if exists(config.state_dir / name):
+            shutil.copyfile(config.state_dir / name, state_dir / name)
     return replace(
         without_delays(config),
         raft=raft_config,

@@ -107,16 +107,22 @@ class OneOffBudget:
         self._addresses[host].confirm_limiter(status)
 
     async def send(
-        self, host: str, send: Callable[[Pace], Awaitable[T]], status_of: Callable[[T], int]
+        self,
+        host: str,
+        send: Callable[[Pace], Awaitable[T]],
+        status_of: Callable[[T], int],
+        *,
+        is_optional: bool = False,
     ) -> T | None:
         """Return the last response to the request that ``send`` makes; None if it was left out.
 
         ``send`` must await its argument before each HTTP request, and may be called again later.
         ``status_of`` returns the status code of a response, or 0 to have it accepted as it is.
+        A request that ``is_optional`` is left out behind a limiter, whose turns others need.
         """
         address = self._addresses[host]
         request = _Request(send, status_of)
-        response = await self._send_once(address, request)
+        response = await self._send_once(address, request, is_optional=is_optional)
         if response is None:
             return None
         status = status_of(response)
@@ -149,7 +155,9 @@ class OneOffBudget:
                 return await self._wait_out_ban(address, request, rejection)
             return rejection
 
-    async def _send_once(self, address: _Address, request: _Request[T]) -> T | None:
+    async def _send_once(
+        self, address: _Address, request: _Request[T], *, is_optional: bool
+    ) -> T | None:
         while not address.limiter_status:
             async with self._slots:
                 # The lock shows no test, because the waiting requests pass it to each other.
@@ -157,6 +165,8 @@ class OneOffBudget:
                     return await request.send(unpaced)
             async with address.lock:
                 pass  # Wait for the test, without the slot that other addresses need.
+        if is_optional:
+            return None
         async with address.lock:
             if not self._has_time(address):
                 return None

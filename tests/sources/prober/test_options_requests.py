@@ -41,7 +41,9 @@ class CacheSim(ScheduleSim):
             for n in range(name_count)
             for address in (A, B)
         ]
-        endpoints = (e for server in self.servers for e in expand_check(server, check, options_path))
+        endpoints = (
+            e for server in self.servers for e in expand_check(server, check, options_path)
+        )
         monitors = dict.fromkeys(endpoint.monitor for endpoint in endpoints)
         self.pages = [m for m in monitors if m.host == A and m.kind == "website"]
         self.statuses = statuses

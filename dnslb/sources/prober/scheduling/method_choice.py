@@ -18,6 +18,7 @@ from dnslb.sources.prober.scheduling.options_requests import (
     REFUSAL_GAP_S,
     Method,
     WebsiteOptions,
+    as_options_failure,
     classify,
 )
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
@@ -27,8 +28,6 @@ from dnslb.sources.prober.scheduling.redirect_trials import (
     is_redirect_status,
 )
 from dnslb.sources.prober.scheduling.sample import Sample
-
-_FAILURE_DETAIL = " for OPTIONS /"
 
 
 class MethodChoice:
@@ -134,9 +133,7 @@ class MethodChoice:
         if options.has_failed_before_learn:
             _apply_learn(probe, options)
         if options.is_failing:
-            return CheckResult(
-                False, result.reason._replace(detail=result.reason.detail + _FAILURE_DETAIL)
-            )
+            return as_options_failure(result)
         if not options.has_passed:
             self._next_trial_at = now + REFUSAL_GAP_S
         elif options.front_page is not None:

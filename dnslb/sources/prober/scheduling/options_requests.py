@@ -51,6 +51,11 @@ def as_options_request(monitor: Monitor) -> Monitor:
     return monitor.replace_unchecked(http=http, expect=Monitor.expect)
 
 
+def as_options_failure(result: CheckResult) -> CheckResult:
+    detail = f"{result.reason.detail} for OPTIONS /"
+    return CheckResult(False, result.reason._replace(detail=detail))
+
+
 def classify(result: CheckResult) -> Answer:
     status = result.http_status
     if 200 <= status < 300:

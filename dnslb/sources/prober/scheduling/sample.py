@@ -278,7 +278,9 @@ class Sample:
     @property
     def _can_confirm_with_options(self) -> bool:
         websites = filter(_has_passed_options, self._websites)
-        return any(self._is_expected_to_work(w, w.vote.value) for w in websites if not _is_rejected(w))
+        return any(
+            self._is_expected_to_work(w, w.vote.value) for w in websites if not _is_rejected(w)
+        )
 
     def _may_be_cached(self, website: Probe) -> bool:
         """Return whether a website's pass says nothing about the failure that the sample sees."""

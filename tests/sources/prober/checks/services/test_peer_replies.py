@@ -15,6 +15,7 @@ from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.agent_memory import AgentMemory
 from dnslb.sources.prober.checks import spoken_protocols
 from dnslb.sources.prober.checks.spoken_protocols import ReplyHistory, SeenProtocolStore
 from dnslb.sources.prober.one_off_check import OneOffChecker
@@ -42,7 +43,7 @@ def smtp_monitor(host: str, port: int) -> Monitor:
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
 async def test_silent_server_fails_once_another_server_of_its_name_has_replied(service) -> None:
-    checker = OneOffChecker(SeenProtocolStore())
+    checker = OneOffChecker(AgentMemory())
     async with endpoints.run_endpoint(ScriptedServer(*RECORDED_EXCHANGES[service])) as port:
         working = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
         assert await checker.run(working, [NAME]) == PASS_RESULT
@@ -101,13 +102,23 @@ async def name_server(host: str, addresses: list[str], flags: int) -> AsyncItera
 
 @pytest.mark.parametrize("flags", [dns.flags.AA, dns.flags.RA])
 async def test_empty_answer_fails_once_the_server_has_returned_a_record(flags: int) -> None:
-    checker, addresses = OneOffChecker(SeenProtocolStore()), list[str]()
+    checker, addresses = OneOffChecker(AgentMemory()), list[str]()
     async with name_server(HOST, addresses, flags) as monitor:
         assert await checker.run(monitor, ()) == PASS_RESULT
         addresses.append("192.0.2.1")
         assert await checker.run(monitor, ()) == PASS_RESULT
         addresses.clear()
         assert (await checker.run(monitor, ())).message == NO_RECORDS
+
+
+async def test_dnslb_check_fails_an_empty_answer_if_the_agent_has_seen_a_record() -> None:
+    memory = AgentMemory()
+    async with name_server(HOST, [], dns.flags.AA) as empty:
+        lbs = [balancer_of(empty)]
+        assert (await check_endpoints_once(lbs, memory=memory)).failures == ()
+        ReplyHistory(memory.seen_protocols, empty, [NAME]).record_reply()
+        (failure,) = (await check_endpoints_once(lbs, memory=memory)).failures
+    assert failure.sentence == NO_RECORDS
 
 
 async def test_first_empty_answer_fails_if_another_server_returns_a_record() -> None:

@@ -12,7 +12,7 @@ import trustme
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.service_protocols import TLS_SERVICES, Service, service_for_scheme
-from dnslb.sources.prober.checks.spoken_protocols import SeenProtocolStore
+from dnslb.sources.prober.agent_memory import AgentMemory
 from dnslb.sources.prober.one_off_check import OneOffChecker
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
@@ -35,7 +35,7 @@ def tls_context() -> ssl.SSLContext:
 
 @pytest.fixture
 def checker() -> OneOffChecker:
-    return OneOffChecker(SeenProtocolStore())
+    return OneOffChecker(AgentMemory())
 
 
 async def check(
