@@ -16,7 +16,7 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
+from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, CheckResult, failed
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.hosting_sim import HTTPS, A, B
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
@@ -47,6 +47,7 @@ class CacheSim(ScheduleSim):
         monitors = dict.fromkeys(endpoint.monitor for endpoint in endpoints)
         self.pages = [m for m in monitors if m.host == A and m.kind == "website"]
         self.statuses = statuses
+        self.has_idle_connection = False
         self.other_statuses = {}
         self.options_by_name = {}
         self.requests = []
@@ -69,6 +70,9 @@ class CacheSim(ScheduleSim):
             return failed("the server closed the connection"), 0.01
         ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
         is_expected = any(low <= status <= high for low, high in ranges)
+        if self.has_idle_connection and not is_expected:
+            self.has_idle_connection = False
+            return RETRY_RESULT, 0.01
         return CheckResult(is_expected, Reason("status", status=status)), 0.01
 
     def run(self, seconds, **statuses):
@@ -313,3 +317,24 @@ def test_failed_trial_does_not_provoke_a_refusal_from_every_website():
     untried = [page for page in sim.pages if not sim.schedule.probes[page].options.has_passed]
     sim.options_by_name = {page.host_header: 500 for page in untried}
     assert sim.run(30, OPTIONS=405).methods.count("OPTIONS") == 2
+
+
+def test_idle_connection_does_not_hide_a_failed_trial():
+    sim = partly_tried()
+    sim.has_idle_connection = True
+    assert not sim.run(22, OPTIONS=502).published
+
+
+def test_failure_that_an_idle_connection_may_have_caused_is_retried_with_options():
+    sim = CacheSim().settled()
+    sim.has_idle_connection = True
+    methods = sim.run(22, OPTIONS=502).methods
+    assert methods[methods.index("OPTIONS") + 1] == "OPTIONS"
+    assert not sim.published
+
+
+@pytest.mark.parametrize("response", [403, 405, 501])
+def test_idle_connection_does_not_double_a_refusal(response):
+    sim = CacheSim(OPTIONS=response)
+    sim.has_idle_connection = True
+    assert sim.run(600).methods.count("OPTIONS") == 1

@@ -34,6 +34,8 @@ from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 REFUSAL_GAP_S = 60.0
 TRIAL_RETRY_S = 3600.0
 """The time until a trial is repeated whose failure may have had nothing to do with the method."""
+_ANSWERED_RANGES = (200, 299, 400, 428, 430, 499, 501, 501)
+"""A refusal must not fail the request, or a retry would provoke another; see `RETRY_RESULT`."""
 
 Method = Literal["GET", "OPTIONS"]
 Answer = Literal["pass", "failure", "refusal", "unclear"]
@@ -48,7 +50,7 @@ def may_use_options(monitor: Monitor) -> bool:
 def as_options_request(monitor: Monitor) -> Monitor:
     """Return the check to run in place of ``monitor``. It follows the same redirects."""
     http = replace(monitor.http or HttpOptions(), method="OPTIONS", body="")
-    return monitor.replace_unchecked(http=http, expect=Monitor.expect)
+    return monitor.replace_unchecked(http=http, expect=_ANSWERED_RANGES)
 
 
 def as_options_failure(result: CheckResult) -> CheckResult:
