@@ -41,6 +41,7 @@ from dnslb.cli.zones.plan_apply import (
     apply_plan,
     explain_plan_difference,
     fetch_apply_advice,
+    fetch_delayed_changes,
     fetch_leader_changes,
     format_plan_differences,
     net_changes,
@@ -194,6 +195,14 @@ def _apply_via_daemon(config: Config, apply_id: str) -> int:
             _print_notice("nothing was applied, because no changes are needed")
             return 0
         raise _outdated_plan_error(apply_id)
+    delayed = run_async(partial(fetch_delayed_changes, config, local_changes, daemon_changes))
+    local_changes = tuple(change for change in local_changes if change not in delayed)
+    if delayed:
+        daemon_changes = run_async(partial(apply_plan, config, plan_id(local_changes)))
+        if daemon_changes is None:
+            names = join_limited(sorted({change.name for change in delayed}), 3)
+            print(f"the running dnslb changes {names} once up-after or down-after has passed")
+            return 0
     for line in format_plan_differences(local_changes, daemon_changes):
         print(line)
     hint = run_async(partial(explain_plan_difference, config, local_changes, daemon_changes))

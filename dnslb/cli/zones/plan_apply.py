@@ -106,8 +106,9 @@ async def fetch_apply_advice(config: Config, changes: Sequence[NetChange]) -> st
         _check_leader(status)
         api_changes: list[Change] = (await call_control_api(socket_path, "/changes")).body
         daemon_changes = net_changes(api_changes)
-        if daemon_changes != tuple(changes):
-            reason = await explain_plan_difference(config, changes, daemon_changes)
+        delayed = await fetch_delayed_changes(config, changes, daemon_changes)
+        if daemon_changes != (due := tuple(c for c in changes if c not in delayed)):
+            reason = await explain_plan_difference(config, due, daemon_changes)
             return f"the running dnslb has a different plan: {reason}"
         if (pause_message := _describe_blocking_pause(changes, status)) is not None:
             return pause_message
@@ -121,6 +122,26 @@ async def fetch_apply_advice(config: Config, changes: Sequence[NetChange]) -> st
             f"{join_limited(held_ids)}); repeat this command with --apply {plan_id(changes)}"
         )
     return None
+
+
+async def fetch_delayed_changes(
+    config: Config, changes: Sequence[NetChange], daemon_changes: Sequence[NetChange]
+) -> frozenset[NetChange]:
+    """Return the changes that the daemon lacks because it waits for `up-after` or `down-after`.
+
+    A plan shows those without waiting, so they do not make it differ from the daemon's.
+    """
+    daemon_keys = {change.key for change in daemon_changes}
+    missing = [change for change in changes if change.key not in daemon_keys]
+    if not missing:
+        return frozenset()
+    endpoints: list[Endpoint] = (await call_control_api(find_socket(config), "/endpoints")).body
+    waiting = {(e["lb"], e["address"]) for e in endpoints if e["settles_at"] is not None}
+    return frozenset(
+        change
+        for change in missing
+        if any((change.name, a) in waiting for a in set(change.before) ^ set(change.after))
+    )
 
 
 async def fetch_leader_changes(

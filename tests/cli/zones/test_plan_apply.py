@@ -322,3 +322,31 @@ async def test_changes_that_an_earlier_batch_released_are_not_approved_again(
     async with running_daemon(tmp_path, make_status(WWW_LB, changes=tuple(held_changes))) as daemon:
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert len(daemon.commands) == 1
+
+
+@pytest.mark.parametrize("is_waiting", [True, False])
+async def test_change_that_the_daemon_delays_does_not_block_the_others(
+    is_waiting: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys
+) -> None:
+    failed = ep("tcp://192.0.2.2:80", "down", settles_wall=NOW_WALL + 300 if is_waiting else None)
+    slow_lb = make_lb_view("slow.example.org", ep("tcp://192.0.2.1:80"), failed)
+    withdrawal = make_change("c0ffee02", key=RRsetKey(slow_lb.name, "A"))
+    local_status = make_status(WWW_LB, slow_lb, changes=(HELD_CHANGE, withdrawal))
+    monkeypatch.setattr(plan, "_plan_locally", lambda config: (local_status, []))
+    shown_id = plan_id_of(HELD_CHANGE, withdrawal)
+
+    status = make_status(WWW_LB, slow_lb, changes=(HELD_CHANGE,))
+    async with running_daemon(tmp_path, status) as daemon:
+        changes = net_changes(map(change_message, local_status.changes))
+        advice = await fetch_apply_advice(make_config(tmp_path / "s"), changes)
+        flags = [*make_flags(tmp_path / "s"), "--apply", shown_id]
+        if is_waiting:
+            assert advice.endswith(f"--apply {shown_id}")
+            assert await trio.to_thread.run_sync(plan.run, flags) == 0
+            assert "changes slow.example.org once up-after or down-after" in capsys.readouterr().out
+        else:
+            assert "has a different plan" in advice
+            with pytest.raises(DnslbError, match="has a different plan"):
+                await trio.to_thread.run_sync(plan.run, flags)
+
+    assert len(daemon.commands) == is_waiting
