@@ -24,6 +24,9 @@ _PLAIN_VALUE_RE = re.compile(rf"(\w+://)?[\w.:{{}}\[\]-]{{1,80}}({_PATH_RE.patte
 """Matches a name, an address, or a URL without a login or query."""
 _URL_PARTS_RE = re.compile(r"(?P<prefix>\w+://)(?P<host>\[[^\]]*\]|[^/:]*)(?P<rest>.*)", re.DOTALL)
 _HOST_NAME_RE = re.compile(r"(?=.{1,80}\Z)([\w-]+\.)+[A-Za-z]{2,}\.?", re.ASCII)
+_ADDRESS_AND_PORT_RE = re.compile(
+    rf"([0-9]{{1,3}}(\.[0-9]{{1,3}}){{3}}|\[[0-9A-Fa-f:]{{2,39}}\]):(?P<port>{_PORT_RE.pattern})"
+)
 _STANDBY_TEXT = "a standby is an endpoint with a higher priority number"
 _CHECKS_SHOWN_MAX = 4
 _NO_CHECK_WORDS = ("none", "off", "no", "false", "disabled")
@@ -95,6 +98,29 @@ def reject_url_as_address(entry: Mapping[str, object]) -> None:
     raise InvalidValue(f"a URL belongs in monitor, not in address; {advice}")
 
 
+def reject_address_with_port(entry: object, path: object = None) -> None:
+    """Raise `InvalidValue` with the correction if an endpoint has a port, but no protocol.
+
+    ``path`` is the value of the load balancer's key of that name.
+    """
+    table = entry if isinstance(entry, dict) else {"address": entry}
+    text = table.get("address")
+    if "monitor" in table or not isinstance(text, str):
+        return
+    if (match := _ADDRESS_AND_PORT_RE.fullmatch(text)) is None:
+        return
+    scheme = usual_scheme(match["port"])
+    url = f"{scheme}://{text}"
+    if scheme in HTTP_PORTS:
+        url += _matching_text(_PATH_RE, path) or "/"
+    advice = f"write tcp://{text} or {url}"
+    if other_keys := {key: value for key, value in table.items() if key != "address"}:
+        advice = f"write {entry_text({'monitor': url, **other_keys}) or '{ monitor = URL, ... }'}"
+    if scheme in HTTP_PORTS and int(match["port"]) not in HTTP_PORTS.values():
+        advice += ". For an HTTP check of this port, also set host-header to the website's name"
+    raise InvalidValue(f"{text!r} has no protocol; {advice}")
+
+
 def reject_misplaced_host_name(
     entry: object, path: object, *, is_cname: bool, is_mixed: bool
 ) -> None:
@@ -128,8 +154,8 @@ def reject_misplaced_host_name(
         message += ". dnslb then publishes the host's addresses"
     elif not is_cname:
         message += (
-            ". dnslb then publishes the host's addresses; to publish its name instead, also "
-            'set record = "CNAME" in the load balancer\'s table'
+            ". dnslb then publishes the host's addresses. A name below its zone's apex can publish "
+            "the host's name instead: also set record = \"CNAME\" in the load balancer's table"
         )
         if path is not None:
             message += ", and remove path"

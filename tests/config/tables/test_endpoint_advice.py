@@ -162,3 +162,19 @@ def test_host_name_beside_an_address_gets_no_advice_to_use_a_cname(loader, first
     assert 'record = "CNAME"' not in problem
     assert "addresses" in problem
     assert loader.problems(f'{SERVERS}{LB}endpoints = [{first}, "https://b.cdn.example/"]') == []
+
+
+@pytest.mark.parametrize(
+    ("entry", "advice"),
+    [
+        ('"192.0.2.1:8443"', "or https://192.0.2.1:8443/health. For an HTTP check of this port"),
+        ('"[2001:db8::1]:443"', "or https://[2001:db8::1]:443/health"),
+        (
+            '{ address = "192.0.2.9:8443", priority = 1 }',
+            'write { monitor = "https://192.0.2.9:8443/health", priority = 1 }',
+        ),
+    ],
+)
+def test_advice_for_an_address_with_a_port_keeps_the_path(loader, entry, advice):
+    (problem,) = loader.problems(f'[lb."www.example.org"]\nendpoints = [{entry}]\npath = "/health"')
+    assert advice in problem
