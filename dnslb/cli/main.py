@@ -181,11 +181,14 @@ def _run_daemon(argv: Sequence[str]) -> int:
     """Load the configuration, log its warnings, and run the daemon until it exits."""
     import logging  # noqa: PLC0415 - lazy: help and errors do without these
 
-    from dnslb.config.load import load_config  # noqa: PLC0415
-    from dnslb.daemon.observe.logs import set_up_logging  # noqa: PLC0415
-    from dnslb.net.system.log_queue import queued_stderr  # noqa: PLC0415
+    from dnslb.net.system.long_lived_objects import creating_long_lived_objects  # noqa: PLC0415
 
-    config = load_config(argv, os.environ, is_startup=True)
+    with creating_long_lived_objects():
+        from dnslb.config.load import load_config  # noqa: PLC0415
+        from dnslb.daemon.observe.logs import set_up_logging  # noqa: PLC0415
+        from dnslb.net.system.log_queue import queued_stderr  # noqa: PLC0415
+
+        config = load_config(argv, os.environ, is_startup=True)
     with queued_stderr():
         set_up_logging(is_debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
         log = logging.getLogger(__name__)
@@ -194,7 +197,8 @@ def _run_daemon(argv: Sequence[str]) -> int:
             log.error("%s", lb_error)
         for warning in config.warnings:
             log.warning("%s", warning)
-        from dnslb.daemon.process import run_process  # noqa: PLC0415 - slow, so errors come first
+        with creating_long_lived_objects():
+            from dnslb.daemon.process import run_process  # noqa: PLC0415 - slow, so errors go first
 
         return run_process(config, lambda: load_config(argv, os.environ))
 
