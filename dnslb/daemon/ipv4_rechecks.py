@@ -32,6 +32,8 @@ def ipv4_rechecks(
     While another IPv6 address passes, extra checks would only add load to the remaining servers.
     """
     rare_checks = {check for check in failing_checks if _has_long_interval(check)}
+    if not rare_checks:
+        return []  # The first use of the index below would delay a failover.
     by_monitor = settings.loadbalancers_by_monitor
     lbs = {lb.name: lb for check in rare_checks for lb in by_monitor.get(check, ())}
     rechecks: list[Monitor] = []

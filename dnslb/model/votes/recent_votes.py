@@ -90,6 +90,8 @@ class RecentVotes:
         """
         if monitors is self.monitors:
             return self
+        if not any(self.votes.values()) and not any(map(any, self.history.values())):
+            return replace(self, monitors=monitors)
         indexes = monitors.indexes_in(self.monitors)
         reindex_cache: dict[bytes, bytes] = {b"": b""}
 
