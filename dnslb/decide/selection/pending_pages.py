@@ -2,7 +2,8 @@
 
 Agents limit the rate of a server's first website checks, which can therefore take minutes. The
 health of an address is unknown meanwhile, with two differences: that raises no alert while the
-checks are on schedule, and the address may replace a failed one.
+checks are on schedule, and the address may replace a failed one. The wait excuses nothing if
+clients get only addresses that are presumed down.
 
 A slow server takes longer, because an agent requests only a few of its pages at once. Its checks
 count as on schedule while it keeps responding, for up to one interval: a regular check is then due.
@@ -49,6 +50,7 @@ class PendingPages:
         "_positions",
         "_returning",
         "_since_mono",
+        "has_only_presumed_failures",
         "is_on_schedule",
         "lacks_website_results",
         "presumed_up",
@@ -57,6 +59,8 @@ class PendingPages:
     def __init__(self) -> None:
         self.is_on_schedule = False
         """Whether some health is unknown, but only because of page checks that are not overdue."""
+        self.has_only_presumed_failures = False
+        """Whether all addresses in DNS are presumed down, and stay because no other is usable."""
         self.presumed_up = NO_ADDRESSES
         """The addresses of unknown health that may replace a failed one; none without a failure.
 
@@ -91,6 +95,9 @@ class PendingPages:
             self._since_mono = context.now.mono
         self._positions = positions
         self._update_schedule(health, context)
+        self.has_only_presumed_failures = _has_only_presumed_failures(health, candidates)
+        if self.has_only_presumed_failures:
+            self.is_on_schedule = False
         self.presumed_up = self._returning = NO_ADDRESSES
         if health.presumed_working:
             self._returning = _find_returning(health, candidates, context)
@@ -168,6 +175,15 @@ class PendingPages:
         if health.lb.lacks_role_check(entry.address, entry.priority):
             return False
         return not any(votes.downs[health.indexes[p]] for p in entry.positions)
+
+
+def _has_only_presumed_failures(
+    health: BalancerHealth, candidates: Sequence[AddressCandidate]
+) -> bool:
+    if not health.spared_addresses:
+        return False
+    published = {c.address for c in candidates if c.is_in_dns}
+    return bool(published) and published <= health.spared_addresses
 
 
 def _eligible_addresses(candidates: Sequence[AddressCandidate]) -> set[str]:

@@ -19,14 +19,14 @@ TIMEOUT = Reason("timeout")
 PRESUMED = websites(A, NAMES, PRESUMED_DOWN)
 
 
-def restarted(**policy: object) -> ControllerSim:
+def restarted(names: list[str] = NAMES, **policy: object) -> ControllerSim:
     lbs = []
-    for name in NAMES:
+    for name in names:
         checks = checks_before_detection([template_endpoint(name, address) for address in (A, B)])
         lbs.append(LoadBalancer(name, checks.checks, Policy(**policy), visits=checks))
     sim = ControllerSim(settings(*lbs)).start()
-    report(sim, websites(A, NAMES) | websites(B, NAMES), seconds=15)
-    assert sim.dns(UNCHECKED) == (A, B)
+    report(sim, websites(A, names) | websites(B, names), seconds=15)
+    assert sim.dns(names[-1]) == (A, B)
     return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
 
 
@@ -56,3 +56,24 @@ def test_address_is_unknown_where_the_presumption_does_not_count() -> None:
     assert sim.status.loadbalancers[UNCHECKED].endpoints[0].counts_as == "unknown"
     report(sim, first_results | websites(A, [UNCHECKED], TIMEOUT))
     assert sim.dns(UNCHECKED) == (B,)
+
+
+def test_name_that_is_left_with_a_presumed_failure_pages() -> None:
+    """The other server has recovered, but returns to its unchecked websites only one by one."""
+    names = [f"s{number:02}.example.org" for number in range(90)]
+    sampled, unchecked = names[:7], names[-1]
+    sim = restarted(names)
+    first_failure = websites(A, names, PRESUMED_DOWN) | websites(A, sampled, TIMEOUT)
+    report(sim, first_failure | websites(B, sampled))
+    report(sim, websites(A, sampled) | websites(B, sampled))
+    assert sim.dns(unchecked) == (B,)
+    assert not [alert for alert in sim.status.attention if alert.severity == "critical"]
+
+    second_failure = websites(B, names, PRESUMED_DOWN) | websites(B, sampled, TIMEOUT)
+    for checked_count in range(8, 14):  # First results keep arriving.
+        report(sim, second_failure | websites(A, names[:checked_count]), seconds=10)
+
+    assert sim.dns(unchecked) == (B,)
+    alerts = (*sim.status.attention, *sim.status.unlisted_alerts)
+    critical = {(alert.kind, alert.subject) for alert in alerts if alert.severity == "critical"}
+    assert ("failover-blocked", unchecked) in critical
