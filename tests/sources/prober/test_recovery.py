@@ -6,7 +6,8 @@ import pytest
 
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
-from tests.sources.prober.hosting_sim import TURN_S, Application, HostingSim
+from tests.sources.prober.guarded_sim import GuardedSim
+from tests.sources.prober.hosting_sim import TURN_S, A, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
 
@@ -175,3 +176,26 @@ def test_cached_pages_and_four_working_sites_do_not_bring_back_the_options_check
     sim.reports.clear()
     assert sim.run(10).reported(sim.pages) == {UP}
     assert sim.ever_reported(broken_options) == {DOWN}
+
+
+@pytest.mark.parametrize("failure_s", [12, 40])
+@pytest.mark.parametrize("start_s", [0, 7])
+def test_first_website_to_fail_returns_with_a_server_that_redirects(start_s, failure_s):
+    sim = GuardedSim(60, redirects=True).started().run(start_s)
+    sim.status_by_host[A] = 502
+    assert DOWN in sim.run(failure_s).reported(sim.pages)
+    sim.status_by_host[A] = 200
+    assert sim.run(10).reported(sim.pages) == {UP}
+
+
+@pytest.mark.parametrize("redirects", [False, True])
+@pytest.mark.parametrize("broken_count", [1, 3])
+def test_broken_website_is_retried_before_its_next_regular_check(broken_count, redirects):
+    sim = GuardedSim(300, redirects=redirects).started()
+    broken_pages = sim.pages_by_due_time()[:broken_count]
+    sim.status_by_website = dict.fromkeys(broken_pages, 502)
+    sim.recheck(broken_pages)
+    assert sim.run(60).reported(broken_pages) == {DOWN}
+    sim.status_by_website = {}
+    # The retries are a tenth of the interval apart, and then wait for a turn.
+    assert sim.run(sim.pages[0].interval_s / 5).reported(broken_pages) == {UP}

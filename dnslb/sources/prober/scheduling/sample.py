@@ -321,7 +321,8 @@ class Sample:
         if self.is_port_down:
             return []
         if not self.is_down:
-            self._give_up_on_broken_websites(now)
+            if not self._failed:
+                self._recovered.clear()
             return self._end_stored_failure(website, now)
         if not self._recovered:
             return [] if has_passed else self._presume_failures(now)
@@ -351,7 +352,7 @@ class Sample:
             return  # Only a confirmed failure counts.
         is_left_over = website.check.started_at < self._worked_at
         if old_value == DOWN:
-            if website in self._failed and self._recovered and not is_left_over:
+            if website in self._failed and not is_left_over and self._fails_alone(website, now):
                 self._mark_broken(website)
                 self._recovered.clear()
             return
@@ -402,15 +403,15 @@ class Sample:
         self._results.clear()
         self._passes_in_a_row = SETTLING_PASS_COUNT
 
-    def _give_up_on_broken_websites(self, now: float) -> None:
-        """Stop retrying the websites whose failure has turned out not to be their server's."""
-        if not self._failed:
-            self._recovered.clear()
+    def _fails_alone(self, website: Probe, now: float) -> bool:
+        """Return whether a retry that has just failed shows that the server is not the cause.
+
+        Time alone cannot show that, because the server may have recovered since the last check.
+        """
         if self._recovered:
-            return  # Each gets one more check first.
-        for website in list(self._failed):
-            if website not in self._results and now >= website.vote.changed_at + NEW_FAILURE_S:
-                self._mark_broken(website)
+            return True
+        has_lasted = now >= website.vote.changed_at + NEW_FAILURE_S
+        return has_lasted and not self.is_down and website not in self._results
 
     def _mark_broken(self, website: Probe) -> None:
         del self._failed[website]
