@@ -27,11 +27,11 @@ def sim_after_failures(count: int, *, up_s: float = 30) -> ControllerSim:
     return sim
 
 
-@pytest.mark.parametrize("failure_count", [1, 2])
+@pytest.mark.parametrize(("failure_count", "up_s"), [(1, 30), (2, FLAP_WINDOW_S), (2, 30)])
 def test_unchanged_read_neither_evaluates_nor_scans_a_name_that_has_failed_over(
-    failure_count: int, monkeypatch: pytest.MonkeyPatch
+    failure_count: int, up_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sim = sim_after_failures(failure_count, up_s=FLAP_WINDOW_S)
+    sim = sim_after_failures(failure_count, up_s=up_s)
     sim.wait(30)
     view = sim.status.loadbalancers[NAME]
     scanned_names = []
