@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.limiter_rules import QUIET_S
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
-from tests.sources.prober.guarded_sim import GuardedSim
+from tests.sources.prober.guarded_sim import HANG, GuardedSim
 from tests.sources.prober.hosting_sim import TURN_S, A, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
@@ -199,3 +200,51 @@ def test_broken_website_is_retried_before_its_next_regular_check(broken_count, r
     sim.status_by_website = {}
     # The retries are a tenth of the interval apart, and then wait for a turn.
     assert sim.run(sim.pages[0].interval_s / 5).reported(broken_pages) == {UP}
+
+
+@pytest.mark.parametrize("status", [403, 429])
+@pytest.mark.parametrize("name_count", [60, 300])
+def test_server_returns_to_all_names_together_after_a_status_like_a_limiters(name_count, status):
+    sim = GuardedSim(name_count).started()
+    sim.status_by_host[A] = status
+    assert sim.run(70).reported(sim.pages) == {DOWN}
+    sim.status_by_host[A] = 200
+    # The recovery may begin in a quiet period.
+    assert sim.run(QUIET_S + 15).reported(sim.pages) == {UP}
+
+
+def test_forbidden_website_does_not_return_with_a_server_that_failed_later():
+    sim = GuardedSim(300).started()
+    forbidden_pages = sim.pages_by_due_time()[-20:]
+    sim.status_by_website = dict.fromkeys(forbidden_pages, 403)
+    sim.recheck(forbidden_pages)
+    assert sim.run(150).reported(forbidden_pages) == {DOWN}
+    sim.forget_history()
+    sim.status_by_host[A] = 502
+    assert sim.run(20).reported(sim.pages) == {DOWN}
+    sim.status_by_host[A] = 200
+    other_pages = [page for page in sim.pages if page not in forbidden_pages]
+    assert sim.run(10).reported(other_pages) == {UP}
+    assert sim.ever_reported(forbidden_pages) == {DOWN}
+
+
+def test_recovery_of_a_retried_website_has_the_broken_ones_checked():
+    sim = GuardedSim(300).started()
+    first_page, later_page = sim.pages_by_due_time()[-2:]
+    sim.status_by_website = {first_page: HANG, later_page: 502}
+    sim.recheck([first_page])
+    assert sim.run(60).reported([first_page]) == {DOWN}
+    sim.recheck([later_page])
+    assert sim.run(5).reported([later_page]) == {DOWN}
+    sim.status_by_website = {}
+    assert sim.run(8).reported(sim.pages) == {UP}
+
+
+def test_recovery_does_not_repeat_a_rejected_check_at_every_turn():
+    sim = GuardedSim(60).started()
+    failed_pages = sim.pages[:2]
+    sim.status_by_website = dict.fromkeys(failed_pages, 502)
+    sim.recheck(failed_pages)
+    assert sim.run(6).reported(failed_pages) == {DOWN}
+    sim.status_by_website = {failed_pages[1]: 429}
+    assert sim.run(25).request_count(failed_pages[1:]) <= 6

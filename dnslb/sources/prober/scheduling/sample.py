@@ -54,7 +54,7 @@ RETRY_S = 1.0
 _CONTRASTED_FAILURES_MAX = 100
 """More than a sample, because the checks of the other servers may lag behind."""
 _RECHECKS_PER_RECOVERY = 2
-"""A broken website that recovers has this many others checked, which may share its cause."""
+"""A website that recovers has this many broken ones checked, which may share its cause."""
 
 
 class Sample:
@@ -172,7 +172,7 @@ class Sample:
         """Return a failed website to retry with a turn that nothing else needs."""
         if now < self._retry_at or self.load.has_checks_in_flight:
             return None
-        return self._next_retry(now)
+        return self._next_retry(filter(_is_available, self._failed), now)
 
     def next_check_at(self) -> float:
         """Return when the sample may need a check, if no result arrives before."""
@@ -197,22 +197,31 @@ class Sample:
         return min(waiting or websites, key=_check_order, default=None)
 
     def _next_for_recovery(self, now: float) -> Probe | None:
+        """Return a failed website that may pass by now.
+
+        After a sign of recovery, that includes those whose rejections have counted as a failure.
+        """
+        candidates = (w for w in self._failed if _is_idle(w) and not _is_in_doubt(w, now))
         if self._recovered:
-            websites = [w for w in self._failed if w not in self._recovered and _is_available(w)]
+            websites = [w for w in candidates if w not in self._recovered]
             if not websites and self.is_down:
                 websites = [w for w in self._following_websites() if _is_available(w)]
             if self.is_down and len(self._recovered) + self.load.extra_count >= SAMPLE_COUNT:
                 return None
             return min(websites, key=_check_order, default=None)
         is_retry_due = self._passed_at > self._failed_at and now >= self._retried_at + RETRY_S
-        return self._next_retry(now) if is_retry_due else None
+        if not is_retry_due:
+            return None
+        return self._next_retry(
+            candidates if self.is_down else filter(_is_available, candidates), now
+        )
 
-    def _next_retry(self, now: float) -> Probe | None:
+    def _next_retry(self, candidates: Iterable[Probe], now: float) -> Probe | None:
         if not self._failed:
             return None
         self._retried_at = now
         if self._retry is None or self._retry.state not in IN_FLIGHT:
-            self._retry = min(filter(_is_available, self._failed), key=_check_order, default=None)
+            self._retry = min(candidates, key=_check_order, default=None)
             return self._retry
         return None  # The previous one still hangs.
 
@@ -234,10 +243,7 @@ class Sample:
         has_closed = is_port_down and not self.is_port_down
         if has_closed:
             self._last_failed_method = "GET"
-            for website in [w for w in self._failed if w.vote.changed_at < self._passed_at]:
-                if not self.is_down:
-                    self._mark_broken(website)  # The server still worked after that failure.
-            self._change(now, is_down=True)
+            self._go_down(now, list(self._failed))
             for website in [website for website in self.backlog if website.has_result]:
                 del self.backlog[website]
         elif self.is_port_down and not is_port_down:
@@ -377,20 +383,20 @@ class Sample:
         if not website.was_prompted or (self._results and self._results[-1] is not None):
             self._results.append(website)
         if len(self._results) - self._results.count(None) >= OUTAGE_COUNT:
-            self._change(now, is_down=True)
+            # Rejected websites get no retries, which would have shown them to be broken.
+            rejected = [w for w in self._failed if _is_rejected(w) and w not in self._results]
+            self._go_down(now, rejected)
             self._fill_backlog(self._following_websites())
 
     def _record_pass(self, website: Probe, old_state: VoteState, now: float) -> None:
+        was_down = TRANSITIONS[old_state].vote == DOWN
         if website in self._failed:
             self._worked_at = max(self._worked_at, website.check.started_at)
             self._start_counting_again()
             if self._recovered and _follows_recovery(website):
                 website.adopt_recovery(now)  # The passes before it are its confirmation.
             self._recovered.add(website)
-        elif TRANSITIONS[old_state].vote == DOWN:
-            if website.vote.value == UP:
-                self._recheck_broken_websites(_RECHECKS_PER_RECOVERY)
-        else:
+        elif not was_down:
             if old_state in FAILING_STATES:
                 self._start_counting_again()  # A server that passes a retry is unstable, not down.
             else:
@@ -398,6 +404,8 @@ class Sample:
                 self._results.append(None)
             if self.is_down and (self._recovered or not self._failed):
                 self._recovered.add(website)
+        if was_down and website.vote.value == UP:
+            self._recheck_broken_websites(_RECHECKS_PER_RECOVERY)
 
     def _start_counting_again(self) -> None:
         self._results.clear()
@@ -431,6 +439,14 @@ class Sample:
         self._applied_hosts.clear()
         if not (is_down and was_down):
             self._working_hosts.clear()
+
+    def _go_down(self, now: float, earlier_failures: Iterable[Probe]) -> None:
+        """Count the server as down, and set aside the websites that were broken before."""
+        if not self.is_down:
+            for website in earlier_failures:
+                if website.vote.changed_at < self._passed_at:
+                    self._mark_broken(website)  # The server still worked after that failure.
+        self._change(now, is_down=True)
 
     def _presume_failures(self, now: float) -> list[Probe]:
         """Presume the websites down for which another server works.
@@ -492,13 +508,21 @@ def _check_order(website: Probe) -> tuple[float, float]:
     return website.check.started_at, -website.phase
 
 
+def _is_idle(website: Probe) -> bool:
+    """Return whether a check could start now, and is not already planned as a confirmation."""
+    return website.state == "idle" and not website.is_confirming
+
+
 def _is_available(website: Probe) -> bool:
-    """Return whether a check could start now, and is not already planned for another reason."""
-    return website.state == "idle" and not (website.is_confirming or _is_rejected(website))
+    return _is_idle(website) and not _is_rejected(website)
 
 
 def _is_rejected(website: Probe) -> bool:
     return website.website is not None and website.website.is_rejected
+
+
+def _is_in_doubt(website: Probe, now: float) -> bool:
+    return website.website is not None and website.website.is_in_doubt(now)
 
 
 def _has_passed_options(website: Probe) -> bool:
