@@ -1,4 +1,4 @@
-"""A file system that fills up, for the files that dnslb writes through `os`, `Path` or SQLite."""
+"""A file system that fills up, for the files that dnslb writes through `os` or SQLite."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _real_pwrite = os.pwrite
 _real_posix_fallocate = os.posix_fallocate
 _real_statvfs = os.statvfs
 _real_connect = sqlite3.connect
-_real_write_text = Path.write_text
+_real_replace = os.replace
 
 
 class FillableDisk:
@@ -52,12 +52,11 @@ class FillableDisk:
         self._require_room(descriptor, offset + length)
         _real_posix_fallocate(descriptor, offset, length)
 
-    def write_text(self, path: Path, text: str, *arguments: Any, **options: Any) -> int:
-        _real_write_text(path, "")
-        free_blocks = self._free_blocks(path)
-        if free_blocks is not None and _blocks_for(len(text)) > free_blocks:
+    def replace(self, source: str | Path, target: str | Path, **options: Any) -> None:
+        """Buffered writes cannot be intercepted, so a file that has taken room fails here."""
+        if Path(source).is_relative_to(self._directory) and self.is_overfull:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        return _real_write_text(path, text, *arguments, **options)
+        _real_replace(source, target, **options)
 
     def statvfs(self, path: str | Path) -> os.statvfs_result:
         result = _real_statvfs(path)

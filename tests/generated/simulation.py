@@ -310,7 +310,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "os.pwrite": simulation.disk.pwrite,
         "os.posix_fallocate": simulation.disk.posix_fallocate,
         "os.statvfs": simulation.disk.statvfs,
-        "pathlib.Path.write_text": lambda *a, **k: simulation.disk.write_text(*a, **k),
+        "os.replace": simulation.disk.replace,
         "sqlite3.connect": simulation.disk.connect,
         "dnslb.daemon.coordinators.kubernetes.KubernetesClient": simulation.lease_client,
         "dnslb.daemon.coordinators.kubernetes.SystemRandom": lambda: random.Random(rng.random()),
