@@ -399,3 +399,15 @@ def test_operator_can_have_a_lasting_403_learned():
     learned_sim = GuardedSim(1, check=API, usual_statuses=(403,))
     learned_sim.status_by_host = {A: 403, B: 403}
     assert learned_sim.run(3).reported(learned_sim.pages) == {UP}
+
+
+@pytest.mark.parametrize("status", [403, 429])
+@pytest.mark.parametrize("name_count", [60, 300])
+def test_sample_does_not_delay_the_check_that_ends_the_doubt(name_count, status):
+    sim = GuardedSim(name_count).started()
+    pages = [page for n, page in enumerate(sim.pages) if n % 5]
+    sim.status_by_website = dict.fromkeys(pages, status)
+    sim.run(25)
+    rejected_pages = [page for page in pages if sim.schedule.probes[page].website.is_rejected]
+    assert len(rejected_pages) >= 2
+    assert sim.run(45).reported(rejected_pages) == {DOWN}

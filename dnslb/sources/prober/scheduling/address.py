@@ -2,7 +2,7 @@
 
 A website check that is due stays idle until it has a turn. The turns go to, in this order:
 
-1. a check that confirms a result, or that the startup gate waits for;
+1. a check that confirms a result or decides on a rejection, or that the startup gate waits for;
 2. the sample, which is a `Sample`'s own choice or else a regular or first check. It alternates with
    the checks that a failure elsewhere has prompted, so that neither can starve the other;
 3. all other work, which waits in one first-in, first-out queue. That alternates with the samples'
@@ -184,6 +184,8 @@ class Address:
         if prompted and not self._was_last_prompted:
             return prompted
         may_be_limited = self.budget.may_be_limited(now)
+        if may_be_limited and (probe := next((p for p in self.queue if _ends_doubt(p, now)), None)):
+            return probe  # The sample would otherwise go on to collect new rejections.
         for sample in self.samples:
             if probe := sample.urgent_check(now, stalled_s, may_be_limited=may_be_limited):
                 if probe not in self._regular:
@@ -242,6 +244,13 @@ class Address:
             return now + _POLL_S
         wake_at = min((sample.next_check_at() for sample in self.samples), default=NEVER)
         return max(wake_at, now + _POLL_S)
+
+
+def _ends_doubt(probe: Probe, now: float) -> bool:
+    """Return whether the last check was rejected without a result, and the next one will count."""
+    if (website := probe.website) is None or probe.state != "idle":
+        return False
+    return website.is_in_doubt(probe.check.started_at) and not website.is_in_doubt(now)
 
 
 def _first_idle(lane: Lane) -> Probe | None:
