@@ -34,6 +34,7 @@ PAST_BUGS = [
     "three/dual/3/ipv4-of-all/website-down",
     "standby/ipv4/3/one-page-everywhere/website-just-ended",
     "two/ipv4/60/calm/bucket-503",
+    "two/ipv4/12/calm/ban/redirect-2",
     "two/ipv4/12/502/window",
     "two/ipv4/12/502/ban",
     "two/ipv4/12/502/restart/bucket-429",

@@ -184,8 +184,11 @@ class Address:
         if prompted and not self._was_last_prompted:
             return prompted
         may_be_limited = self.budget.may_be_limited(now)
-        if may_be_limited and (probe := next((p for p in self.queue if _ends_doubt(p, now)), None)):
-            return probe  # The sample would otherwise go on to collect new rejections.
+        # The sample would otherwise go on to collect new rejections. If the address rejects
+        # everything, a quiet period has to show first whether that is a ban.
+        may_end_doubt = may_be_limited and not self.budget.rejects_everything
+        if may_end_doubt and (probe := next((p for p in self.queue if _ends_doubt(p, now)), None)):
+            return probe
         for sample in self.samples:
             if probe := sample.urgent_check(now, stalled_s, may_be_limited=may_be_limited):
                 if probe not in self._regular:
