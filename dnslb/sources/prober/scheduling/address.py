@@ -184,10 +184,7 @@ class Address:
         if prompted and not self._was_last_prompted:
             return prompted
         may_be_limited = self.budget.may_be_limited(now)
-        # The sample would otherwise go on to collect new rejections. If the address rejects
-        # everything, a quiet period has to show first whether that is a ban.
-        may_end_doubt = may_be_limited and not self.budget.rejects_everything
-        if may_end_doubt and (probe := next((p for p in self.queue if _ends_doubt(p, now)), None)):
+        if may_be_limited and (probe := self._next_rejected_check(now)):
             return probe
         for sample in self.samples:
             if probe := sample.urgent_check(now, stalled_s, may_be_limited=may_be_limited):
@@ -196,6 +193,18 @@ class Address:
                     probe.take_slot_early(now)
                 return probe
         return None if self._regular else prompted
+
+    def _next_rejected_check(self, now: float) -> Probe | None:
+        """Return a rejected website whose next check will count, if most others are rejected too.
+
+        The sample would otherwise go on to collect new rejections. A few rejected websites wait in
+        the queue instead, because in a row they would look like a failed server.
+        """
+        probe = next((probe for probe in self.queue if _ends_doubt(probe, now)), None)
+        if probe is None or probe.website is None or probe not in self._sample_by_probe:
+            return None
+        rejects_most = self._sample_by_probe[probe].rejects_most(probe.website.rejected_since)
+        return probe if rejects_most else None
 
     def _next_regular_check(self, now: float, stalled_s: float) -> Probe | None:
         """Return a regular check, or a first check instead of one whose result is still recent."""

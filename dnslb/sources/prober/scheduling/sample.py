@@ -168,6 +168,12 @@ class Sample:
         rested = [w for w in self._expected_to_work() if w.check.started_at < now - PAGE_S]
         return None if may_be_limited else self._pick(rested, now)
 
+    def rejects_most(self, since: float) -> bool:
+        """Return whether the server would be down if its rejections since a time were failures."""
+        checked = (w.website for w in self._websites if w.check.started_at >= since)
+        are_rejected = [w.is_rejected for w in checked if w and w.rejected_since >= since]
+        return sum(are_rejected) * SAMPLE_COUNT >= len(are_rejected) * OUTAGE_COUNT
+
     def spare_check(self, now: float) -> Probe | None:
         """Return a failed website to retry with a turn that nothing else needs."""
         if now < self._retry_at or self.load.has_checks_in_flight:
