@@ -53,9 +53,6 @@ class Credentials:
     def __init__(self, ca: str, crt: str, key: str) -> None:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # Python 3.11.2 (Debian 12) sets this option, which makes a truncated response look
-        # complete.
-        self.context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
         # Allow trusting an intermediate CA without its root, as curl and Go do.
         self.context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
         _check_pem_file(ca, "--ca", "CERTIFICATE")

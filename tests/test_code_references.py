@@ -55,7 +55,7 @@ def class_sources() -> dict[str, str]:
     source_by_class = defaultdict(str)
     for path in SOURCE_PATHS:
         for match in re.finditer(
-            r"(?m)^(?:class )?([A-Z]\w+)[(: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
+            r"(?m)^(?:class |type )?([A-Z]\w+)[(\[: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
         ):
             source_by_class[match[1]] += match[0]
     return source_by_class

@@ -13,7 +13,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[1]
 SIMULATED_APT_OUTPUT = """\
 Inst systemd [252.38-1~deb12u1] (252.39-1~deb12u2 Debian:12.15/oldstable [amd64])
-Inst python3-venv (3.11.2-1+b1 Debian:12.15/oldstable [amd64])
+Inst python3.15-venv (3.15.1-1 Debian:12.15/oldstable [amd64])
 """
 PYTHON = sys.executable
 BARE_PYTHON_SCRIPT = f"""\
@@ -146,7 +146,7 @@ def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
     assert len(machine.install_calls) == 1
     machine.upgrades_file.write_text(SIMULATED_APT_OUTPUT.partition("\n")[2])
     machine.run("tests/test_run.py")
-    assert [call.split()[-1] for call in machine.install_calls] == ["python3-venv"] * 2
+    assert [call.split()[-1] for call in machine.install_calls] == ["python3.15-venv"] * 2
 
 
 @pytest.fixture
@@ -307,5 +307,5 @@ def test_long_run_plays_the_ordinary_days_after_the_other_tests(
 
 def test_quick_run_installs_no_system_package_even_as_root(machine: FakeMachine) -> None:
     result = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
-    assert "install the package python3-venv" in result.stderr
+    assert "install the package python3.15-venv" in result.stderr
     assert machine.calls.read_text() == ""

@@ -14,7 +14,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import trio
@@ -31,7 +31,6 @@ from dnslb.net.watchable import Watchable
 from dnslb.ports import ReportSource
 from dnslb.sources.receiver.codec import FetchedMonitorList, encode_statuses, parse_monitors
 
-T = TypeVar("T")
 NEVER = math.inf
 BACKOFF = Backoff(initial_s=0.5, max_s=10.0)
 PROBLEMS_LOGGED_MAX = 5
@@ -54,7 +53,9 @@ class _UpstreamVotes(NamedTuple):
     """The monitors that are only presumed down. The upstream must learn when they really fail."""
 
 
-def _reindex(values_by_index: Mapping[int, T], report_idxs: Sequence[int | None]) -> dict[int, T]:
+def _reindex[T](
+    values_by_index: Mapping[int, T], report_idxs: Sequence[int | None]
+) -> dict[int, T]:
     """Convert the keys of ``values_by_index`` from a report's monitor indices to an upstream's."""
     index_pairs = enumerate(report_idxs) if values_by_index else ()
     return {i: values_by_index[j] for i, j in index_pairs if j is not None and j in values_by_index}

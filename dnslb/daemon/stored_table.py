@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import trio
 
 from dnslb.errors import StoreError
 from dnslb.model.state.tables import RowChange, Tables, diff_tables
-
-Row = TypeVar("Row")
 
 
 class Store(Protocol):
@@ -23,7 +21,7 @@ class Store(Protocol):
     async def propose(self, changes: tuple[RowChange[Any], ...]) -> Tables: ...
 
 
-class StoredTable(Generic[Row]):
+class StoredTable[Row]:
     """The table in the field ``name`` of ``state_type``. A change applies at once; `run` saves it.
 
     ``report_failure`` gets the first error of each series of failed saves.

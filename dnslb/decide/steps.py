@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def run_to_completion(steps: Generator[object, None, T]) -> T:
+def run_to_completion[T](steps: Generator[object, None, T]) -> T:
     """Run a generator to completion without yielding to other tasks, and return its result."""
     while True:
         try:

@@ -219,7 +219,7 @@ def _is_whole(raw_line: bytes) -> bool:
     """Return whether a line has a kind and is valid JSON. That is much cheaper than decoding."""
     try:
         _syntax_checker.decode(raw_line)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return False
     return raw_line.startswith(_PREFIX) and raw_line.endswith(_LINE_END)
 

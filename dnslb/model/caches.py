@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from functools import lru_cache
-from typing import Any, TypeVar, cast
-
-_Function = TypeVar("_Function", bound=Callable[..., object])
-_Key = TypeVar("_Key")
+from typing import Any, cast
 
 SPARE_ENTRIES_MAX = 256
 """How many entries a history keeps about names and addresses that are no longer in use."""
@@ -15,7 +12,9 @@ SPARE_ENTRIES_MAX = 256
 _clear_functions: list[Callable[[], None]] = []
 
 
-def clearable_cache(size_max: int) -> Callable[[_Function], _Function]:
+def clearable_cache[Function: Callable[..., object]](
+    size_max: int,
+) -> Callable[[Function], Function]:
     """Cache a pure function like `lru_cache`, until `clear_caches` is called.
 
     Use it only for a function that runs for each endpoint in recurring work, such as a report, a
@@ -24,10 +23,10 @@ def clearable_cache(size_max: int) -> Callable[[_Function], _Function]:
     A limit that suits the largest installation would let a small one collect years of arguments.
     """
 
-    def decorate(function: _Function) -> _Function:
+    def decorate(function: Function) -> Function:
         cached_function = lru_cache(size_max)(function)
         _clear_functions.append(cached_function.cache_clear)
-        return cast(_Function, cached_function)
+        return cast(Function, cached_function)
 
     return decorate
 
@@ -38,7 +37,7 @@ def clear_caches() -> None:
         clear()
 
 
-def drop_oldest_unused(entries: dict[_Key, Any], used_keys: Container[_Key]) -> list[_Key]:
+def drop_oldest_unused[Key](entries: dict[Key, Any], used_keys: Container[Key]) -> list[Key]:
     """Delete the unused entries except the newest `SPARE_ENTRIES_MAX`, and return their keys."""
     dropped_keys = [key for key in entries if key not in used_keys][:-SPARE_ENTRIES_MAX]
     for key in dropped_keys:

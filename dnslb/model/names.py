@@ -14,12 +14,10 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
-from typing import TypeVar
 
 from dnslb.errors import InvalidValue
 from dnslb.model.sanitize_text import without_arguments
 
-T = TypeVar("T")
 _LABEL_PATTERN = re.compile(r"[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?")
 MARKER_LABEL = "_dnslb"
 
@@ -104,7 +102,7 @@ def most_specific_zone(name: str, zones: Iterable[str]) -> str | None:
     return max((z for z in zones if is_within(name, z)), key=len, default=None)
 
 
-def lookup_by_zone(name: str, values_by_zone: Mapping[str, T]) -> T | None:
+def lookup_by_zone[T](name: str, values_by_zone: Mapping[str, T]) -> T | None:
     """Return the value for the most specific zone of ``name``; the key "" is the default."""
     while name and name not in values_by_zone:
         name = name.partition(".")[2]

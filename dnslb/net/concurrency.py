@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 import trio
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-async def gather(items: Iterable[T], function: Callable[[T], Awaitable[R]]) -> list[R]:
+async def gather[T, R](items: Iterable[T], function: Callable[[T], Awaitable[R]]) -> list[R]:
     """Run ``function`` on all ``items`` concurrently, and return the results in their order."""
     results_by_index: dict[int, R] = {}
 

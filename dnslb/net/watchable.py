@@ -6,14 +6,11 @@ It is not a queue: a waiting task sees only the latest value when it runs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-class Watchable(Generic[T]):
+class Watchable[T]:
     """A value with a revision counter, one writer and many watchers, within one trio run."""
 
     def __init__(self, value: T) -> None:

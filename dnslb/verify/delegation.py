@@ -189,7 +189,7 @@ class DelegationChecker:
         interval_s = INTERVAL_S
         try:
             await self._check_zone(zone)
-        except (NameServersUnknown, ProviderError, _Inconclusive):
+        except NameServersUnknown, ProviderError, _Inconclusive:
             # This is normal without internet access, and a provider's error has its own alert.
             interval_s = RETRY_S
         # Recheck a zone with an alert sooner, so that the alert resolves soon after the fix.

@@ -12,7 +12,7 @@ import os
 import secrets
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 import dns.rcode
@@ -152,7 +152,6 @@ It may drop signed queries, or a packet may simply have been lost.
 _SERVERS_MAX = 4096
 
 SocketAddress = tuple[str, int]
-T = TypeVar("T")
 
 
 class TsigKeyPolicy:
@@ -201,7 +200,9 @@ class TsigKeyPolicy:
             self._put(self._key_refused_until, socket_address, (key, mono_s() + UNSIGNED_PERIOD_S))
 
     @staticmethod
-    def _put(by_address: dict[SocketAddress, T], socket_address: SocketAddress, value: T) -> None:
+    def _put[T](
+        by_address: dict[SocketAddress, T], socket_address: SocketAddress, value: T
+    ) -> None:
         if len(by_address) >= _SERVERS_MAX:
             by_address.clear()
         by_address[socket_address] = value
@@ -369,7 +370,7 @@ async def _exchange(
     with trio.move_on_at(trio.current_effective_deadline() - 0.3 * timeout_s):
         try:
             return await query_tcp(server.address, server.port, request)
-        except (NotSigned, TsigRejected):
+        except NotSigned, TsigRejected:
             raise
         except BadMessage:
             return QueryFailure("returns an invalid response over TCP", not_serving=True)

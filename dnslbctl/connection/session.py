@@ -77,7 +77,7 @@ class CommandSession:
         """The output's current capabilities, detected each time because windows can be resized."""
         try:
             width = os.get_terminal_size(sys.stdout.fileno()).columns or 80
-        except (OSError, ValueError):
+        except OSError, ValueError:
             width = None  # the output is a pipe or a file
         return output.Terminal.detect(os.environ, width=width, encoding=sys.stdout.encoding)
 

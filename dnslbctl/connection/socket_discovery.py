@@ -82,7 +82,7 @@ def _is_dnslb(pid: str) -> bool:
     """Return whether a process runs the script or the module ``dnslb``."""
     try:
         command_line = Path(f"/proc/{int(pid)}/cmdline").read_bytes()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     program, *arguments = map(os.path.basename, command_line.split(b"\0"))
     return program.startswith(b"python") and b"dnslb" in arguments[:3]

@@ -8,12 +8,10 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from dnslbctl.client import PROBE_S, Client, Refused, Reply
 from dnslbctl.connection.issued_command import IssuedCommand
-
-T = TypeVar("T")
 
 
 class DaemonConnection:
@@ -60,7 +58,7 @@ class DaemonConnection:
             return await _run_in_thread(lambda: command.post(client, body, wait_s))
         return await _run_in_thread(lambda: client.post(target, body, wait_s))
 
-    async def watch(self) -> AsyncGenerator[dict[str, Any], None]:
+    async def watch(self) -> AsyncGenerator[dict[str, Any]]:
         """Yield the events of the daemon's watch stream; see `Client.watch`.
 
         The next event is read only after the previous one was consumed. A slow console therefore
@@ -73,7 +71,7 @@ class DaemonConnection:
             yield await _run_in_thread(lambda: next(events))
 
 
-async def _run_in_thread(blocking_call: Callable[[], T]) -> T:
+async def _run_in_thread[T](blocking_call: Callable[[], T]) -> T:
     """Run a blocking call in a daemon thread, and return its result or raise its exception.
 
     Unlike an executor's thread, a daemon thread does not delay program exit. That matters because a

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from dnslbctl.state.folding import Fold
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +17,7 @@ class FoldKey:
     """How many older folds have the same effect. Unlike an item, this outlasts most updates."""
 
 
-class FoldedRows(Generic[T]):
+class FoldedRows[T]:
     """The folds that one pane lists. ``key_of`` returns the row key of a single item."""
 
     def __init__(self, key_of: Callable[[T], Hashable]) -> None:

@@ -212,7 +212,7 @@ def _invoke_command(command: str, invocation: cli.Invocation) -> None:
         log(f"Invoking Await({token})")
     try:
         reply = client.post("/raft", request, wait_s=wait_s).value
-    except (Denied, Elsewhere):
+    except Denied, Elsewhere:
         raise
     except (Refused, NoLeader) as error:
         if not is_two_step:

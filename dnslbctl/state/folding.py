@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
@@ -27,7 +27,6 @@ _SAME_WRITE_S = 5.0
 FINISHED_CHANGES_MAX = 200
 """The number of finished changes that a daemon keeps in memory."""
 
-T = TypeVar("T")
 Event = Mapping[str, Any]
 _parse_time = lru_cache(maxsize=4096)(from_time)
 
@@ -50,7 +49,7 @@ class Occurrence(NamedTuple):
     """What tells apart the items of one named server in one name: an address or a record type."""
 
 
-class Fold(Generic[T]):
+class Fold[T]:
     """Items that are shown as one line. Most folds have a single item, which is shown as it is."""
 
     __slots__ = ("effect", "is_partial", "items", "last_wall", "name_counts", "names")
@@ -82,7 +81,7 @@ _BOUNDARY = Occurrence(None, None, None)
 """Stands for an item that no group may span."""
 
 
-def _fold(
+def _fold[T](
     items: Iterable[T], describe: Callable[[T], Occurrence | None], cut_at: str | None
 ) -> list[Fold[T]]:
     """Return the items in their order, with each group in the place of its first item.
@@ -121,7 +120,7 @@ def _fold(
     return _in_item_order(assignments)
 
 
-def _in_item_order(assignments: Iterable[tuple[T, Fold[T] | None]]) -> list[Fold[T]]:
+def _in_item_order[T](assignments: Iterable[tuple[T, Fold[T] | None]]) -> list[Fold[T]]:
     """Return each group at its first item, and a fold of its own for every other item."""
     folds = []
     for item, fold in assignments:
@@ -139,7 +138,7 @@ def fold_changes(
     return _fold(changes, lambda c: _describe_change(c, server_by_address), history_cut_at(changes))
 
 
-def fold_names(
+def fold_names[T](
     items: Iterable[T], get_effect: Callable[[T], Hashable], get_name: Callable[[T], Hashable]
 ) -> list[Fold[T]]:
     """Group the items that have the same effect in different names, whenever they began."""

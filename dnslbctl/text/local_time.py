@@ -14,7 +14,7 @@ def to_local(timestamp: str) -> str:
     """Return an RFC 3339 time with the offset that this machine's time zone had then."""
     try:
         return datetime.fromtimestamp(from_time(timestamp), UTC).astimezone().isoformat()
-    except (ValueError, OverflowError):  # The year is out of range, so leave it in UTC.
+    except ValueError, OverflowError:  # The year is out of range, so leave it in UTC.
         return timestamp
 
 

@@ -20,7 +20,7 @@ class Table(NamedTuple):
 
 def render_text_table(table: Sequence[Sequence[str]]) -> str:
     widths = [max(len(row[column]) for row in table) for column in range(len(table[0]))]
-    lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in table)
+    lines = ("  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in table)
     return "\n".join(lines)
 
 

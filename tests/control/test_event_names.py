@@ -47,7 +47,7 @@ def test_failure_matches_only_the_names_in_which_the_server_failed(entries):
 @pytest.mark.slow
 def test_failures_of_separate_servers_are_found_for_every_name(entries):
     addresses = [f"198.51.100.{index + 1}" for index in range(len(NAMES))]
-    sim = start(*map(make_balancer, NAMES, addresses))
+    sim = start(*map(make_balancer, NAMES, addresses, strict=False))
     entries.clear()
     settle(sim, *addresses)
     (summary,) = events_of(NAMES[-1], "verdict", entries, sim)

@@ -86,7 +86,7 @@ BASE_STATUS = make_status(
 class EventReader:
     """Reads whole events off a stream."""
 
-    def __init__(self, stream: AsyncGenerator[bytes, None]) -> None:
+    def __init__(self, stream: AsyncGenerator[bytes]) -> None:
         self.stream = stream
         self.client_state = ClientState()
 

@@ -103,7 +103,7 @@ class FaultProxy:
             self._connection_scopes.add(scope)
             try:
                 await self._serve_client(client_stream)
-            except* (trio.BrokenResourceError, OSError):
+            except* trio.BrokenResourceError, OSError:
                 pass
             finally:
                 self._connection_scopes.discard(scope)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
-from typing import TypeAlias
 
 import h11
 import trio
@@ -15,7 +14,7 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.listeners import PeerIdentity
 
-MemoryStream: TypeAlias = (
+type MemoryStream = (
     "trio.StapledStream[trio.testing.MemorySendStream, trio.testing.MemoryReceiveStream]"
 )
 

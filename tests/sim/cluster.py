@@ -213,7 +213,7 @@ class SimulatedRaftCluster:
             self._sequence_number += 1
             log.begin_run(f"{self._sequence_number:016x}")
             node.member = self.make_member(node_id, log, node.state_machine, settings, rng, now)
-        except (PowerLost, StoreError):
+        except PowerLost, StoreError:
             self.call_later(0.1, lambda: self.start(node_id))
             return
         self.oracle.record_start(node, node.member)
@@ -274,7 +274,7 @@ class SimulatedRaftCluster:
         node_id = node.id
         try:
             effects = action(member, node.now(self.true_time_s))
-        except (PowerLost, StoreError):
+        except PowerLost, StoreError:
             # A full disk ends a member like a lost machine does: nothing of the event gets out.
             self.crash_node(node_id, self.rng.uniform(0.05, 2))
             return

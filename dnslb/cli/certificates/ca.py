@@ -247,7 +247,7 @@ def _authority_key_id(ca_cert: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 def _is_ca(certificate: x509.Certificate) -> bool:
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return False
 
 
@@ -272,7 +272,7 @@ def _load_key(path: Path) -> PrivateKey:
         key = serialization.load_pem_private_key(_read_file(path), None)
     except TypeError as error:  # cryptography raises TypeError if the key needs a passphrase
         raise DnslbError(f"{path} is encrypted; store it without a passphrase") from error
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         # Drop the original exception, whose message may quote the private key.
         raise DnslbError(f"{path} contains no valid PEM private key") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):

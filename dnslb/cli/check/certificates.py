@@ -35,7 +35,7 @@ def certificate_warnings(config: Config) -> Iterator[str]:
     for certificate in certificates:
         try:
             validity = call_with_timeout(certificate.read)
-        except (ConfigError, TimeoutError):
+        except ConfigError, TimeoutError:
             # The checks of the startup and of the discovery sources report unusable files.
             continue
         if validity.needs_attention(now_wall) or validity.expires_wall < now_wall + REMAINING_S_MIN:

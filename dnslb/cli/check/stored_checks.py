@@ -43,7 +43,7 @@ async def fetch_stored_checks(config: Config) -> StoredChecks:
     try:
         with trio.fail_after(_WAIT_S_MAX):
             messages = (await call_control_api(socket, "/detected-checks")).body
-    except (DaemonNotRunning, UnknownToDaemon):  # Before an upgrade, the daemon lacks the route.
+    except DaemonNotRunning, UnknownToDaemon:  # Before an upgrade, the daemon lacks the route.
         return StoredChecks({}, {}, [])
     except (LocalError, CommandRefused, trio.TooSlowError) as error:
         reason = str(error) or f"no response within {_WAIT_S_MAX:g} s"

@@ -20,7 +20,7 @@ def has_only_comments(path: Path) -> bool:
     """
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return all(not line.strip() or line.lstrip().startswith("#") for line in lines)
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 
@@ -21,7 +21,6 @@ RAFT_PORT = 3648
 HOSTS_NAME = "cluster.json"
 INVENTORY_BYTES_MAX = 1 << 20
 UNSPECIFIED_ADDRESSES = "0.0.0.0", "::"
-T = TypeVar("T")
 
 
 class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,7 +89,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     def without_hosts(self, names: Collection[str]) -> Self:
         """Return a copy without some hosts. Raises `DnslbError` if no member would remain."""
 
-        def omit_hosts(by_name: Mapping[str, T]) -> dict[str, T]:
+        def omit_hosts[T](by_name: Mapping[str, T]) -> dict[str, T]:
             return {name: value for name, value in by_name.items() if name not in names}
 
         members = omit_hosts(self.members)
@@ -156,7 +155,9 @@ def parse_agents(specs: Sequence[str]) -> dict[str, str]:
     return _parse_id_pairs(id_pairs, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
 
 
-def _parse_id_pairs(specs: Sequence[str], parse: Callable[[str], T], example: str) -> dict[str, T]:
+def _parse_id_pairs[T](
+    specs: Sequence[str], parse: Callable[[str], T], example: str
+) -> dict[str, T]:
     addresses_by_id: dict[str, T] = {}
     for spec in specs:
         name, _, text = spec.partition("=")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.syntax.arguments import describe_unknown_flag, format_flag, scan_arguments
@@ -13,7 +13,6 @@ from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import COMMAND_LINE, DnslbError, Problem
 
-T = TypeVar("T")
 Options = Iterable[Flag[Any]]
 
 
@@ -30,7 +29,7 @@ class Arguments:
     """How often each single-valued option was given, by name."""
     _unknown_flag_errors: tuple[Problem, ...]
 
-    def __getitem__(self, flag: Flag[T]) -> T:
+    def __getitem__[T](self, flag: Flag[T]) -> T:
         return self._option_values[flag]
 
     def reject_unknown_flags(self) -> None:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
 from dnslb.errors import DnslbError, leaf_exceptions
 
-T = TypeVar("T")
 
-
-def run_async(async_fn: Callable[[], Awaitable[T]]) -> T:
+def run_async[T](async_fn: Callable[[], Awaitable[T]]) -> T:
     """Run ``async_fn`` under trio, and unwrap exception groups that hold only expected errors.
 
     A `KeyboardInterrupt` in the group is raised on its own. If all exceptions are `DnslbError` or

@@ -9,7 +9,6 @@ import logging
 import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
 
 import trio
 
@@ -23,7 +22,6 @@ from dnslb.errors import DnslbError
 from dnslb.model.names import qualify_name
 from dnslb.net.clock import Clock
 
-T = TypeVar("T")
 CLOSE_TIMEOUT_S = 2.0
 
 
@@ -82,7 +80,7 @@ def sole_provider_config_for(config: Config, name: str) -> Config:
     return configs[0]
 
 
-def call_provider(
+def call_provider[T](
     config: Config, action: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
 ) -> T:
     """Open the single provider of ``config``, run ``action`` with it, and close it.
@@ -118,6 +116,6 @@ def prompt_operator(question: str, flag_hint: str) -> str:
         )
     try:
         return input(f"{question}: ").strip()
-    except (EOFError, KeyboardInterrupt):
+    except EOFError, KeyboardInterrupt:
         print()
         raise DnslbError("aborted; nothing was changed") from None

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
+from typing import Any, NamedTuple, cast, overload
 from urllib.parse import urlsplit
 
 from dnslb.api.text import join_words
@@ -34,7 +34,6 @@ from dnslb.model.durations import format_duration
 from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
 
-T = TypeVar("T")
 LIST_LENGTH_MAX = 1000
 TEXT_LENGTH_MAX = 4096
 NAME_LENGTH_MAX = 255
@@ -66,7 +65,7 @@ class Address(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ValueKind(Generic[T]):
+class ValueKind[T]:
     """The type of a setting's value: how to parse it and how to describe it."""
 
     placeholder: str
@@ -101,7 +100,7 @@ def _split_commas(text: str) -> list[str]:
     return [item.strip() for item in text.split(",")]
 
 
-def list_of(
+def list_of[T](
     kind: ValueKind[T],
     split: Callable[[str], list[str]] = _split_commas,
     items_max: int = LIST_LENGTH_MAX,
@@ -113,7 +112,7 @@ def list_of(
     return replace(kind, split=split, items_max=items_max)  # type: ignore[return-value]
 
 
-def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
+def repeated[T](kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
     """Return the type of a list that is given only by repeating the flag, without separators."""
     return list_of(kind, lambda text: [text])
 
@@ -443,7 +442,7 @@ Requirement = tuple[str, str]
 
 
 @dataclass(eq=False)
-class Flag(Generic[T]):
+class Flag[T]:
     """The declaration of one setting, as a field of a configuration class.
 
     It is a descriptor: ``Config.port`` is the flag, and ``config.port`` is its value. A class whose

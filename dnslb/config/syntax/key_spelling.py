@@ -87,7 +87,9 @@ def _has_one_typo(key: str, known_key: str) -> bool:
 def _has_similar_words(key: str, known_key: str) -> bool:
     words = key_words(key)
     known_words = key_words(known_key)
-    return len(words) == len(known_words) and all(map(_is_similar_word, words, known_words))
+    return len(words) == len(known_words) and all(
+        map(_is_similar_word, words, known_words, strict=False)
+    )
 
 
 def _is_similar_word(word: str, known_word: str) -> bool:

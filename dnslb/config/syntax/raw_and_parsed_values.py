@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from dnslb.config.syntax.errors import FromFlag, Origin, ProblemCollector
 from dnslb.config.syntax.flag_types import Flag, ValueReader, flags_of
 from dnslb.config.syntax.toml import FromFile, TomlDocument
-
-P = TypeVar("P")
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,14 +44,14 @@ class SettingValues:
             table_origin,
         )
 
-    def __getitem__(self, flag: Flag[T]) -> T:
+    def __getitem__[T](self, flag: Flag[T]) -> T:
         """Return the value of a flag that has a default or is known to be set."""
         return cast("T", self.get(flag))
 
-    def get(self, flag: Flag[T]) -> T | None:
+    def get[T](self, flag: Flag[T]) -> T | None:
         return cast("T | None", self.parsed_values.get(flag.name, flag.default))
 
-    def build_section(self, section: type[P], /, **extra_fields: Any) -> P:
+    def build_section[P](self, section: type[P], /, **extra_fields: Any) -> P:
         """Instantiate the configuration class ``section`` from these values.
 
         ``extra_fields`` supplies its remaining fields and any computed defaults.

@@ -181,7 +181,7 @@ def _file_mode(path: Path) -> int:
     """Return a file's type and permissions, or 0 if it is inaccessible."""
     try:
         return call_with_timeout(path.stat).st_mode
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from operator import le
-from typing import Any, NamedTuple, TypedDict, TypeVar, cast
+from typing import Any, NamedTuple, TypedDict, cast
 
 from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import SECRET, Flag, ValueReader
@@ -54,7 +54,6 @@ from dnslb.model.checks.service_protocols import (
     service_of_url,
 )
 
-T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
 CA_CHECK_KINDS = frozenset({*HTTP_PROTOCOLS, "tls"})
 """The checks that may verify a certificate. An http check does after a redirect."""
@@ -170,11 +169,11 @@ class LbOptions:
 
     values: dict[Flag[Any], object] = field(default_factory=dict)
 
-    def get(self, key: Flag[T]) -> T | None:
+    def get[T](self, key: Flag[T]) -> T | None:
         """Return the value of ``key``, or None if it is not set."""
         return cast("T | None", self.values.get(key))
 
-    def pop(self, key: Flag[T]) -> T | None:
+    def pop[T](self, key: Flag[T]) -> T | None:
         """Remove and return the value of ``key``, or return None if it is not set."""
         return cast("T | None", self.values.pop(key, None))
 
@@ -381,4 +380,6 @@ def _server_name_hint(key: str, table: Mapping[str, object], check_kinds: Collec
 def _are_valid_status_ranges(codes: tuple[int, ...]) -> bool:
     lower_bounds = codes[::2]
     upper_bounds = codes[1::2]
-    return 0 < len(lower_bounds) == len(upper_bounds) and all(map(le, lower_bounds, upper_bounds))
+    return 0 < len(lower_bounds) == len(upper_bounds) and all(
+        map(le, lower_bounds, upper_bounds, strict=False)
+    )

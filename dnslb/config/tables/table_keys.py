@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import (
@@ -55,8 +55,6 @@ from dnslb.model.checks.http_options import METHODS, SourcedValue
 from dnslb.model.checks.monitor import TEXT_LENGTH_MAX
 from dnslb.model.checks.service_protocols import ROLES
 from dnslb.model.names import to_name
-
-T = TypeVar("T")
 
 
 def _parse_zone_name(text: str) -> str:
@@ -136,7 +134,7 @@ class Cname(Enum):
     NO_AUTO_CHECK = None, "checks are not auto-detected; put the path in each endpoint's URL"
 
 
-class LbKey(Flag[T]):
+class LbKey[T](Flag[T]):
     """A key of a load balancer. Its default value is that of the model's field."""
 
     def __init__(

@@ -66,7 +66,7 @@ def collect_incidents(
     for entry in entries:
         try:
             _add_event(by_id, entry.fields, entry.at_wall)
-        except (msgspec.ValidationError, Malformed):
+        except msgspec.ValidationError, Malformed:
             warning = f"the journal has a damaged incident event at {to_time(entry.at_wall)}"
     for incident in open_incidents:
         _add_event(by_id, {**incident_fields(incident), "phase": "opened"}, math.inf)

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, ValuesView
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from dnslb.api.servers import shown_state
 from dnslb.control.metrics import process
@@ -222,21 +222,20 @@ class _Scrape(_ProcessScrape):
 
 
 _MetricValue = float | Mapping[Any, float] | None
-S_contra = TypeVar("S_contra", bound=_ProcessScrape, contravariant=True)
 
 
 @dataclass(frozen=True)
-class _MetricDef(Generic[S_contra]):
+class _MetricDef[S: _ProcessScrape]:
     """The definition of a counter or gauge."""
 
     name: str
     kind: MetricType
     label_names: tuple[str, ...]
     help: str
-    read_value: Callable[[S_contra], _MetricValue]
+    read_value: Callable[[S], _MetricValue]
     """Returns the value, a mapping from label values to values, or None to omit the metric."""
 
-    def collect_family(self, scrape: S_contra) -> Family | None:
+    def collect_family(self, scrape: S) -> Family | None:
         value = self.read_value(scrape)
         if value is None:
             return None
@@ -246,15 +245,15 @@ class _MetricDef(Generic[S_contra]):
         return Family(self.name, self.kind, self.help, self.label_names, values_by_labels)
 
 
-def _gauge(
-    name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
-) -> _MetricDef[S_contra]:
+def _gauge[S: _ProcessScrape](
+    name: str, text: str, getter: Callable[[S], _MetricValue], labels: tuple[str, ...] = ()
+) -> _MetricDef[S]:
     return _MetricDef(name, "gauge", labels, text, getter)
 
 
-def _counter(
-    name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
-) -> _MetricDef[S_contra]:
+def _counter[S: _ProcessScrape](
+    name: str, text: str, getter: Callable[[S], _MetricValue], labels: tuple[str, ...] = ()
+) -> _MetricDef[S]:
     return _MetricDef(name, "counter", labels, text, getter)
 
 

@@ -31,7 +31,7 @@ def memory_bytes(*, resident_only: bool) -> float | None:
         with open("/proc/self/statm", "rb") as file:
             page_counts = file.read().split()
         return int(page_counts[resident_only]) * resource.getpagesize()
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TypeVar
 
 import trio
 
@@ -20,8 +19,6 @@ from dnslb.daemon.observe.logs import mask_secret
 from dnslb.errors import InvalidValue, LocalError
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.net.system.replaced_files import ReplacementWarning
-
-T = TypeVar("T")
 
 
 class SecretRereader:
@@ -51,7 +48,7 @@ class SecretRereader:
         url = await self._reread(_reread_http_url, config.heartbeat)
         return replace(config, heartbeat=url)
 
-    async def _reread(self, reread: Callable[[T], T], old_value: T) -> T:
+    async def _reread[T](self, reread: Callable[[T], T], old_value: T) -> T:
         try:
             new_value = await trio.to_thread.run_sync(reread, old_value, abandon_on_cancel=True)
         except (InvalidValue, LocalError) as error:

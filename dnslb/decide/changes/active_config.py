@@ -137,7 +137,7 @@ class ActiveConfigTracker:
         continues.
         """
         inputs = (stored_digests, self._local_digests, self._agreed_digest, can_store)
-        if len(self._last_inputs) and all(map(is_, inputs, self._last_inputs)):
+        if len(self._last_inputs) and all(map(is_, inputs, self._last_inputs, strict=False)):
             return
         self._last_inputs = inputs
         self._stored = stored_digests

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import CommitOwner, StoreClient
@@ -17,7 +16,6 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import StateChange, update_rows
 
 _COMMIT_RETRY_S = 5.0
-_Row = TypeVar("_Row")
 
 
 @dataclass(slots=True)
@@ -159,11 +157,11 @@ def _has_table(settings: Settings, name: str) -> bool:
     return table_of(name, settings.name_tables) is not None
 
 
-def _changed(
-    queued: Mapping[str, _Row], stored: Mapping[str, _Row], is_configured: Callable[[str], bool]
-) -> dict[str, _Row]:
+def _changed[Row](
+    queued: Mapping[str, Row], stored: Mapping[str, Row], is_configured: Callable[[str], bool]
+) -> dict[str, Row]:
     return {k: row for k, row in queued.items() if is_configured(k) and stored.get(k, ()) != row}
 
 
-def _empty_as_removal(rows: Mapping[str, _Row]) -> dict[str, _Row | None]:
+def _empty_as_removal[Row](rows: Mapping[str, Row]) -> dict[str, Row | None]:
     return {key: row or None for key, row in rows.items()}

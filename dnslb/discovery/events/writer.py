@@ -79,7 +79,7 @@ def _is_namespace_gone(response: ApiResponse) -> bool:
     """Return whether an Event was refused because its namespace is deleted, or being deleted."""
     try:
         details = msgspec.json.decode(response.body, type=_Failure).details
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return False
     is_missing = response.status == 404 and details.kind == "namespaces"
     return is_missing or _Cause("NamespaceTerminating") in details.causes

@@ -93,7 +93,7 @@ def _json_item_spans(content: str) -> list[tuple[int, int]]:
     """Return where each item of a JSON list starts and ends; nothing for any other text."""
     try:
         items = _json_list_decoder.decode(content)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return []  # The caller parses the whole text, and so reports the error.
     spans = []
     end = content.index("[") + 1

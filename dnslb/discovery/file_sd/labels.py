@@ -11,7 +11,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dnslb.discovery.kubernetes.source_url import NAMESPACE_PATTERN
 from dnslb.errors import InvalidValue
@@ -38,7 +38,6 @@ The threshold is high because other programs use labels such as ``size``, ``suit
 _QUOTED_LENGTH_MAX = 80
 _VALUE_LENGTH_MAX = 2048
 """The longest value that is examined. Unicode normalization can make a text 18 times as long."""
-T = TypeVar("T")
 
 
 class TargetWarning(NamedTuple):
@@ -126,7 +125,7 @@ class TargetGroupReader:
         node = self._scalar_label(self._index_by_key(labels, ("namespace",)), "namespace")
         return self.parse_value(node, _parse_namespace) if node else ""
 
-    def parse_value(self, node: Node, parse: Callable[[str], T]) -> T:
+    def parse_value[T](self, node: Node, parse: Callable[[str], T]) -> T:
         """Convert a scalar with ``parse``, and add its line to any error."""
         self.check_deadline(node)
         try:

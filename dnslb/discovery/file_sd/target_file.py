@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -35,8 +35,6 @@ _CHANGING_FILE_ADVICE = (
     "make the program that writes the file leave its content unchanged for a few seconds; omit "
     "timestamps, and keep the targets in a fixed order"
 )
-T = TypeVar("T")
-V = TypeVar("V")
 
 
 def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
@@ -65,7 +63,7 @@ class _Version(NamedTuple):
     read_error: str = ""
 
 
-class TargetFile(Generic[V]):
+class TargetFile[V]:
     """A file whose entries ``parse`` returns.
 
     A version is only used once consecutive polls have found the same content, so that a partly
@@ -123,7 +121,7 @@ class TargetFile(Generic[V]):
             raise InvalidValue(self._error)
         return self._entries
 
-    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, function: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(
             function, abandon_on_cancel=True, limiter=self._thread_limiter
         )

@@ -116,7 +116,7 @@ def find_json_syntax_error(path: str, text: str) -> Problem | None:
             hint = lookalike_hint(text.split("\n")[error.lineno - 1])
             message = f"invalid JSON ({reason} at column {error.colno}){hint}"
             return Problem(f"{path}:{error.lineno}", message)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass  # A huge number or deep nesting, which the YAML parser has reported.
     return None
 

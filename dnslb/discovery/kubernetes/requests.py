@@ -7,7 +7,7 @@ the field ``metadata.name``, so its rule can be limited with ``resourceNames``.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, NoReturn, TypeVar
+from typing import Literal, NamedTuple, NoReturn
 from urllib.parse import urlencode
 
 import msgspec
@@ -30,7 +30,6 @@ from dnslb.net.kubernetes.request_response_types import (
 PAGE_SIZE = 25
 """The objects per list response. A Node can take 50 kB, and a whole page is held in memory."""
 GATEWAY_GROUP = "gateway.networking.k8s.io"
-T = TypeVar("T")
 
 
 class GroupKind(NamedTuple):
@@ -135,7 +134,7 @@ class SourceRequest:
             self.raise_failure(ApiResponse(self.decode(body, _ErrorStatus).code, body))
         return event.type, event.object
 
-    def decode(self, body: bytes | msgspec.Raw, struct_type: type[T]) -> T:
+    def decode[T](self, body: bytes | msgspec.Raw, struct_type: type[T]) -> T:
         """Decode a part of the response. Raises `KubernetesInvalidResponse`."""
         try:
             return msgspec.json.decode(body, type=struct_type)

@@ -13,7 +13,7 @@ import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 import trio
@@ -73,15 +73,13 @@ _RETRIES_BEFORE_ALERT = 2
 _PAGES_MAX = 1000
 _SHORT_WATCHES_MAX = 3
 """The number of consecutive watches that may end early before an alert is raised."""
-T = TypeVar("T")
-V = TypeVar("V")
 
 
 class _ShortWatchesError(KubernetesTemporary):
     """Watches keep ending early, so only the repeated lists keep the objects up to date."""
 
 
-class ObjectWatch(Generic[V]):
+class ObjectWatch[V]:
     """The Kubernetes objects of one kind, kept up to date by `run`.
 
     ``decode_object`` decodes an object into its metadata and the value to keep. ``url`` is the
@@ -204,7 +202,7 @@ class ObjectWatch(Generic[V]):
         request = SourceRequest("watch", self.source)
         return await self._send(request, partial(self._session.open_watch, request, version))
 
-    async def _send(self, request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
+    async def _send[T](self, request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
         """Send a request, and repeat it while the API server throttles it."""
         for retry_count in range(_THROTTLE_RETRIES_MAX):
             try:
@@ -358,7 +356,7 @@ def _retry_after_s(error: KubernetesError) -> float:
     return min(wait_s or 0.0, _RETRY_AFTER_S_MAX)
 
 
-async def _with_timeout(request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
+async def _with_timeout[T](request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
     with trio.move_on_after(_REQUEST_TIMEOUT_S):
         return await send()
     raise KubernetesTemporary(f"The {request} timed out after {_REQUEST_TIMEOUT_S:g} s.")

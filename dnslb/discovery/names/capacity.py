@@ -13,7 +13,7 @@ from bisect import insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.json import encode
 
@@ -47,7 +47,6 @@ _DECLARATION_BYTES = 15
 _ADDRESS_BYTES = 40
 _BYTES_PER_CHARACTER = 1.25
 """The size of random printable text after compression and base64. Repeated text counts once."""
-K = TypeVar("K")
 
 ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
 """The RRsets that are still stored for released names; None unless the state is in a ConfigMap."""
@@ -285,7 +284,7 @@ class NameCapacityTracker:
             self._amounts_by_namespace[namespace] = amounts
 
 
-def _tally_texts(refcounts: Counter[K], text_by_key: Mapping[K, str], sign: int) -> int:
+def _tally_texts[K](refcounts: Counter[K], text_by_key: Mapping[K, str], sign: int) -> int:
     """Add or remove one use of each text, and return the change in their compressed size."""
     size = 0
     for key, text in text_by_key.items():

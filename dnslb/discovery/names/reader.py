@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import chain
-from typing import TypeVar
 
 import trio
 
@@ -43,7 +42,6 @@ from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
 _STEPS_PER_TURN = 100
 """How many hosts are admitted before other tasks may run: about 3 ms of work."""
-T = TypeVar("T")
 
 
 class _Admissions:
@@ -291,7 +289,7 @@ class NameReader:
         return targets, reasons
 
 
-async def _run_in_turns(steps: Generator[None, None, T]) -> T:
+async def _run_in_turns[T](steps: Generator[None, None, T]) -> T:
     """Run a generator to completion, and let other tasks run in between."""
     while True:
         try:

@@ -513,7 +513,7 @@ class KubernetesStateStore:
                         await self._write_configmap(snapshot, ClaimedState(state, claim))
                     except KubernetesConflict:
                         continue
-                    except (KubernetesError, StoreUncertain):
+                    except KubernetesError, StoreUncertain:
                         self._probe_soon()
                         raise
                     self._published_state = state.state

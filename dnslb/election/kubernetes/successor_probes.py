@@ -14,7 +14,6 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -49,7 +48,6 @@ _REPLY_WAIT_S = (PROBE_REPLY_WAIT_S_MAX + PROBE_TIMEOUT_S) / 2
 _LEASE_UPDATE_TIMEOUT_S = 2.0
 
 Annotations = Mapping[str, JsonValue]
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +188,7 @@ def _encode(message: _ProbeRequestAnnotation | _ProbeReply) -> str:
     return msgspec.json.encode(message).decode()
 
 
-def _decode_annotation(lease: KubernetesObject, key: str, message_type: type[T]) -> T | None:
+def _decode_annotation[T](lease: KubernetesObject, key: str, message_type: type[T]) -> T | None:
     """Decode a JSON annotation of the Lease; return None if it is missing or malformed."""
     text = _annotations(lease).get(key)
     if not isinstance(text, str):

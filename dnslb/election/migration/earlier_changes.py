@@ -6,7 +6,7 @@ Both are differences against the old layout, so they cannot be converted one by 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -27,7 +27,6 @@ from dnslb.model.state.stored_state import merge_rows
 
 _HISTORY_MAX = 256
 _OTHER_BALANCERS_KEY = ""
-_Key = TypeVar("_Key")
 
 
 class _Decisions(Struct):
@@ -262,5 +261,5 @@ def _updated_window(window: Window | None, step: _DecisionStep) -> Window | None
     return Window(window.age_s, counts, window.withdrawn.union(step.withdrawn))
 
 
-def _without(rows: Mapping[_Key, Row], keys: Iterable[_Key]) -> Mapping[_Key, Row]:
+def _without[Key](rows: Mapping[Key, Row], keys: Iterable[Key]) -> Mapping[Key, Row]:
     return merge_rows(rows, dict.fromkeys(keys))

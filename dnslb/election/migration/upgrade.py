@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import UNSET, convert, structs
 
@@ -41,7 +41,6 @@ from dnslb.model.views.status import MORE, SEVERITIES
 _HOLDER_PREFIX = "@"
 _FINAL_SUFFIX = "+"
 _NOTIFIER_TABLES = ("hold_downs", "ended_drains", "outage_waits")
-_Result = TypeVar("_Result")
 
 
 class Upgrader:
@@ -81,13 +80,15 @@ class Upgrader:
             **{n: self._cached(_to_table, n, rows, key=n) for n, rows in tables.items()},
         )
 
-    def _cached(self, function: Callable[..., _Result], *inputs: object, key: str = "") -> _Result:
+    def _cached[Result](
+        self, function: Callable[..., Result], *inputs: object, key: str = ""
+    ) -> Result:
         """Call ``function``, unless its last call with this ``key`` had equal inputs."""
         entry = self._results.get((function, key))
         if entry is None or entry[0] != inputs:
             entry = (inputs, function(*inputs))
             self._results[function, key] = entry
-        result: _Result = entry[1]
+        result: Result = entry[1]
         return result
 
     def _to_owned(self, owned: Mapping[Pair, Row]) -> dict[RRsetKey, OwnedRRset]:

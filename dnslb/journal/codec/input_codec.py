@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, replace
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -96,7 +96,6 @@ _LETTERS_TO_VOTES = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
 _NONZERO_BYTE_RE = re.compile(rb"[^\0]")
 _CHANGED_VOTES_SHARE_MAX = 0.1
 
-T = TypeVar("T")
 RRsetRows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
@@ -370,7 +369,7 @@ def _raw(value: object) -> msgspec.Raw:
 _decode_cache: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
-def _decode_cached(raw_json: msgspec.Raw, value_type: type[T]) -> T:
+def _decode_cached[T](raw_json: msgspec.Raw, value_type: type[T]) -> T:
     """Decode settings or a monitor list, reusing an identical value that is still in memory.
 
     Every file repeats the configuration.

@@ -104,7 +104,9 @@ def _port_checks_of_urls(monitors: Iterable[Monitor]) -> list[Monitor]:
 
 def _shared_length(first: Iterable[Monitor], second: Iterable[Monitor], length_max: int) -> int:
     """Return for how many items two sequences begin with the same objects."""
-    return min(next(compress(count(), map(is_not, first, second)), length_max), length_max)
+    return min(
+        next(compress(count(), map(is_not, first, second, strict=False)), length_max), length_max
+    )
 
 
 @dataclass(frozen=True)

@@ -127,7 +127,7 @@ def parse_http_date(date_text: str) -> int | None:
     try:
         parsed_date = parsedate_to_datetime(date_text)
         return int(parsed_date.replace(tzinfo=parsed_date.tzinfo or UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import structs
 
@@ -48,9 +48,6 @@ from dnslb.model.state.table_rows import (
 )
 from dnslb.model.state.tables import RowChange, Tables
 from dnslb.model.steered_facts import SteeredFacts
-
-_Key = TypeVar("_Key")
-_Row = TypeVar("_Row")
 
 
 class State(Tables, frozen=True):
@@ -209,9 +206,9 @@ class RecordDecisions:
 StateChange = RowChange[State] | RecordDecisions
 
 
-def merge_rows(
-    rows: Mapping[_Key, _Row], updates: Mapping[_Key, _Row | None]
-) -> Mapping[_Key, _Row]:
+def merge_rows[Key, Row](
+    rows: Mapping[Key, Row], updates: Mapping[Key, Row | None]
+) -> Mapping[Key, Row]:
     """Return ``rows`` with ``updates``, in which None removes a row."""
     if not updates:
         return rows

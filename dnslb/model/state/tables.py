@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct, structs
 
@@ -21,11 +21,8 @@ class Tables(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True
         return rows
 
 
-T = TypeVar("T", bound=Tables)
-
-
 @dataclass(frozen=True)
-class RowChange(Generic[T]):
+class RowChange[T: Tables]:
     """A state change that sets and removes rows, and replaces whole fields."""
 
     updated: T
@@ -49,7 +46,7 @@ class RowChange(Generic[T]):
         return structs.replace(state, **fields) if fields else state
 
 
-def diff_tables(old: T, new: T) -> RowChange[T] | None:
+def diff_tables[T: Tables](old: T, new: T) -> RowChange[T] | None:
     """Return the change that turns ``old`` into ``new``, or None if they are equal."""
     updated: dict[str, Any] = {}
     removed = {}

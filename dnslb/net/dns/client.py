@@ -40,7 +40,7 @@ async def query_udp(address: str, port: int, request: DnsRequest) -> DnsResponse
             datagram = await socket.recv(MESSAGE_BYTES_MAX)
             try:
                 return parse_response(datagram, request, ignore_trailing=True)
-            except (NotSigned, TsigRejected):
+            except NotSigned, TsigRejected:
                 raise
             except BadMessage:
                 continue

@@ -6,7 +6,7 @@ The queries are sent by `dnslb.net.dns.resolver`.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from dnslb.errors import SourceError
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -28,7 +28,6 @@ dropped at once.
 
 BIND has the same limit for one name.
 """
-T = TypeVar("T")
 
 
 class LookupFailed(SourceError):
@@ -48,7 +47,7 @@ class SrvRecord(NamedTuple):
     priority: int
 
 
-class LookupResult(NamedTuple, Generic[T]):
+class LookupResult[T](NamedTuple):
     """The result of a DNS lookup."""
 
     records: tuple[T, ...]
@@ -97,7 +96,7 @@ class _PresenceStats:
         self.misses = self.misses * decay_factor
 
 
-class RecordTracker(Generic[T]):
+class RecordTracker[T]:
     """A DNS query that is repeated whenever its TTL expires, and the records it has found.
 
     Many servers return only a subset of their records in each response. A missing record is

@@ -11,7 +11,7 @@ import random
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import dns.rcode
 import trio
@@ -32,7 +32,6 @@ from dnslb.net.dns.wire import (
     encode_query,
 )
 
-T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 _TRANSPORT_TCP = "tcp"
 _EDNS = "edns"
@@ -183,7 +182,7 @@ class SystemResolver:
             zone = zone.partition(".")[2]
         return "", ()
 
-    async def _try_search_list(
+    async def _try_search_list[T](
         self, conf: ResolvConf, name: str, lookup: Callable[[str], Awaitable[LookupResult[T]]]
     ) -> LookupResult[T]:
         """Return the records of the first search-list expansion of ``name`` that has any."""

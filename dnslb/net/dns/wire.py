@@ -105,7 +105,7 @@ def encode_name(name: str) -> bytes:
             wire_name = b"".join([_LENGTH_PREFIXES[len(label)] + label for label in labels]) + b"\0"
             if len(wire_name) <= NAME_BYTES_MAX:
                 return wire_name
-    except (KeyError, UnicodeEncodeError):
+    except KeyError, UnicodeEncodeError:
         pass
     import dns.exception  # noqa: PLC0415 - lazy: hardly any name needs it
     import dns.name  # noqa: PLC0415

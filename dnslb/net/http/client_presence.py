@@ -39,7 +39,7 @@ class DisconnectDetector:
             with trio.move_on_after(RESET_WAIT_S, shield=True):
                 try:
                     await self._stream.send_all(self.sent_prefix)
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
+                except trio.BrokenResourceError, trio.ClosedResourceError:
                     return True
         while not self._poll_events() & _HANGUP_EVENTS:
             if mono_s() >= self._reset_due_mono:

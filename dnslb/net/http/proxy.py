@@ -45,7 +45,7 @@ def _parse_url(url: str) -> tuple[str, str, int]:
         parts = urlsplit(url)
         if parts.hostname:
             return parts.scheme, parts.hostname, parts.port or _DEFAULT_PORTS[parts.scheme]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         pass
     raise ConfigError("expected a URL such as https://host/path")
 

@@ -593,7 +593,7 @@ class HttpServerConnection:
                 remaining_bytes = self._limits.linger_bytes_max
                 while remaining_bytes > 0 and (data := await self._stream.receive_some(READ_BYTES)):
                     remaining_bytes -= len(data)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 pass
 
 

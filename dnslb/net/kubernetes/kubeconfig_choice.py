@@ -74,5 +74,5 @@ def _env_kubeconfigs() -> tuple[Path, ...]:
 def _load_kubeconfig(kubeconfig: Path) -> Mapping[str, object]:
     try:
         return read_kubeconfig(kubeconfig)
-    except (OSError, ValueError, ConfigError):
+    except OSError, ValueError, ConfigError:
         return {}  # Loading the client configuration reports this error.

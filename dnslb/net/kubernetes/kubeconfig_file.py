@@ -72,7 +72,7 @@ def read_token_file(user: Mapping[str, object], directory: Path) -> str:
     try:
         content = read_file(directory / str(user["tokenFile"]), _TOKEN_BYTES_MAX)
         return content.decode().strip() if len(content) <= _TOKEN_BYTES_MAX else ""
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

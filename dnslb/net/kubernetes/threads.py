@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
 from dnslb.net.clock import boot_s, mono_s
 
 CALL_S_MAX = 10.0
-_T = TypeVar("_T")
 
 
 class CancellableCall:
@@ -56,9 +54,9 @@ def make_cancellable_call() -> CancellableCall:
     return CancellableCall(boot_s() + min(CALL_S_MAX, remaining_s))
 
 
-async def run_in_thread(
-    func: Callable[[], _T], limiter: trio.CapacityLimiter, call_state: CancellableCall
-) -> _T:
+async def run_in_thread[T](
+    func: Callable[[], T], limiter: trio.CapacityLimiter, call_state: CancellableCall
+) -> T:
     try:
         return await trio.to_thread.run_sync(func, abandon_on_cancel=True, limiter=limiter)
     except trio.Cancelled:

@@ -25,6 +25,6 @@ def token_validity(token: str) -> Validity:
     try:
         _header, payload, _signature = token.split(".")
         claims = msgspec.json.decode(base64.urlsafe_b64decode(f"{payload}=="), type=_Claims)
-    except (ValueError, RecursionError, msgspec.MsgspecError):
+    except ValueError, RecursionError, msgspec.MsgspecError:
         return Validity()
     return Validity(claims.iat, claims.exp)

@@ -12,15 +12,14 @@ import threading
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dnslb.net.system.systemd_credentials import RESTART_NOTE, is_credential
 
 FILE_S_MAX = 5.0
-T = TypeVar("T")
 
 
-class BackgroundCall(Generic[T]):
+class BackgroundCall[T]:
     """A blocking call that starts immediately in its own daemon thread."""
 
     def __init__(self, func: Callable[[], T]) -> None:
@@ -57,7 +56,7 @@ class BackgroundCall(Generic[T]):
         return self._results[0]
 
 
-def call_with_timeout(func: Callable[[], T]) -> T:
+def call_with_timeout[T](func: Callable[[], T]) -> T:
     """Run ``func`` in a thread and return its result. Raises `TimeoutError` after `FILE_S_MAX`."""
     return BackgroundCall(func).result(FILE_S_MAX)
 

@@ -20,7 +20,7 @@ def is_journald_stream(stream: TextIO) -> bool:
         return False
     try:
         stream_stat = os.fstat(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return journal_stream == f"{stream_stat.st_dev}:{stream_stat.st_ino}"
 

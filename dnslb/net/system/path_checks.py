@@ -1,7 +1,7 @@
 """Tests for files that raise `OSError` if the answer is unknown, for example without permission.
 
-Since Python 3.14, `Path.exists` and its relatives return False after any error, so inaccessible
-state would look like missing state.
+`Path.exists` and its relatives return False after any error, so inaccessible state would look like
+missing state.
 """
 
 from __future__ import annotations

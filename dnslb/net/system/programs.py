@@ -59,6 +59,6 @@ def _not_found_reason(program: str) -> str:
         return "not found in PATH"
     try:
         os.stat(program)
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return "no such file"
     return "it is a directory" if os.path.isdir(program) else "permission denied"

@@ -46,7 +46,7 @@ def changed_secrets() -> list[Path]:
     changed_paths = []
     try:
         copies = sorted(SERVICE_COPIES_DIR.iterdir())
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return []
     for copy in copies:
         original = SECRETS_DIR / copy.name.removeprefix(_PACKAGE_PREFIX)

@@ -155,7 +155,7 @@ def _stable_timestamp(updated_at: str, date_header: str) -> str:
     """
     try:
         age = parsedate_to_datetime(date_header) - datetime.fromisoformat(updated_at)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return ""
     return updated_at if age.total_seconds() >= TIMESTAMP_AGE_S_MIN else ""
 

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Collection, Container, Iterable, Iter
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 import dns.rcode
 import trio
@@ -216,7 +215,6 @@ RETRY_DELAYS_S = (0.0, 0.02, 0.1, 0.5, 1.0)
 
 An inline-signed zone lags by milliseconds.
 """
-T = TypeVar("T")
 _INCONCLUSIVE_RCODES = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
 _PROBE_PREFIX = "x.*."
 """Makes a name that no wildcard matches if the name after this prefix exists (RFC 4592 3.3.1).
@@ -525,7 +523,7 @@ class PrimaryZoneReader:
             raise delegation_error(self._client.server, name, zone_cut, zone)
 
 
-async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
+async def with_checkpoints[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over ``items``, yielding to the event loop periodically."""
     for count, item in enumerate(items):
         if count % ITEMS_PER_CHECKPOINT == 0:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import Generic, NamedTuple, Protocol, Self, TypeVar, runtime_checkable
+from typing import NamedTuple, Protocol, Self, runtime_checkable
 
 import trio
 
@@ -49,7 +49,6 @@ from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents, ZoneSna
 from dnslb.providers.common.suspend_guard import check_not_suspended
 
 log = logging.getLogger("dnslb.providers.service")  # JSON logs show this name
-T_co = TypeVar("T_co", covariant=True)
 
 ZONE_HIT_AGE_S_MAX = 300.0
 """If the cached list of zones has a zone for a name, the list is fetched again once it is this old,
@@ -131,6 +130,12 @@ class ApplyCheckingSession(Protocol):
         """
 
 
+class ZoneNames(Protocol):
+    """An `AsyncCache` of a service's zones, which may also hold details for each name."""
+
+    async def get(self, age_s_max: float) -> Collection[str]: ...
+
+
 class DnsService(Protocol):
     """The interface to a DNS service's API: lists its zones and opens sessions."""
 
@@ -146,29 +151,27 @@ class DnsService(Protocol):
     """Whether the service stores TTLs as given; False if it may adjust them."""
 
     @property
-    def zones(self) -> AsyncCache[Collection[str]]:
+    def zones(self) -> ZoneNames:
         """The cached list of all zones. Loading must fail if the list may be incomplete."""
 
     def session(self, purpose: str = "") -> ServiceSession:
         """Open a session; ``purpose`` is a change id for the service's log, empty for reads."""
 
 
-class AsyncCache(Generic[T_co]):
+class AsyncCache[T]:
     """A cache for the result of the async function ``load``.
 
     Only one load runs at a time; concurrent callers share its result or its failure.
     """
 
-    def __init__(self, load: Callable[[], Awaitable[T_co]]) -> None:
+    def __init__(self, load: Callable[[], Awaitable[T]]) -> None:
         self._load = load
-        self._entry: tuple[T_co, float] | None = None
+        self._entry: tuple[T, float] | None = None
         self._last_error: str | None = None
         self._load_count = 0
         self._lock = trio.Lock()
 
-    async def get(
-        self, age_s_max: float, load: Callable[[], Awaitable[T_co]] | None = None
-    ) -> T_co:
+    async def get(self, age_s_max: float, load: Callable[[], Awaitable[T]] | None = None) -> T:
         """Return the cached value, reloading it first if it is older than ``age_s_max``.
 
         ``load`` replaces the default loader for this call.

@@ -33,7 +33,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import asynccontextmanager
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import address_of
@@ -46,7 +46,6 @@ from dnslb.providers.common.http_api import http_status_of, is_denied
 from dnslb.providers.common.service_zone import ServiceRecord
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 DENIED_AGE_S_MAX = 5.0
 """After a denied request, a zone is looked up again unless its last lookup is this recent."""
@@ -54,7 +53,7 @@ OPTIONAL_CHECK_S_MAX = 2.0
 """The time allowed for a check that is not essential, because a failover may be waiting."""
 
 
-class KeyedAsyncCache(Generic[T]):
+class KeyedAsyncCache[T]:
     """An `AsyncCache` for each key, so that one zone's failure does not affect the others."""
 
     def __init__(self) -> None:
@@ -85,7 +84,7 @@ async def refresh_on_error(look_up: Callable[[float], Awaitable[object]]) -> Asy
         raise
 
 
-async def none_if_denied(request: Awaitable[T]) -> T | None:
+async def none_if_denied[T](request: Awaitable[T]) -> T | None:
     """Return the result of ``request``, or None if the credentials may not access that zone."""
     try:
         return await request

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from math import ceil
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 import trio
@@ -61,7 +61,6 @@ _ERROR_CLASS_BY_KIND: dict[FailureKind, type[ProviderError]] = {
     "conflict": ProviderConflict,
     "unknown": OutcomeUnknown,
 }
-A = TypeVar("A")
 
 
 class Worker:
@@ -110,7 +109,7 @@ class Worker:
         with contextlib.suppress(trio.BrokenResourceError):
             await self._stdin.send_all(encode_line(provider))
 
-    async def run_task(
+    async def run_task[A](
         self, task: Task, expected: type[A], limit_s: float, action: str, *, writes: bool = False
     ) -> A:
         """Send ``task`` to the worker and return its result, which must be of type ``expected``.
@@ -299,7 +298,7 @@ class WorkerJob:
             await self._worker.send_provider_class(self._used_provider)
         return self._worker
 
-    async def run_task(
+    async def run_task[A](
         self, task: Task, expected: type[A], limit_s: float, action: str, *, writes: bool = False
     ) -> A:
         """Run ``task`` like `Worker.run_task`, starting the worker if necessary.

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -169,14 +169,13 @@ TaskResult = (
     | ApplyPlanResult
     | TaskFailure
 )
-M = TypeVar("M")
 
 
 def encode_line(message: object) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def decode_line(line: bytes, message_type: type[M] | Any) -> M:
+def decode_line[M](line: bytes, message_type: type[M] | Any) -> M:
     """Decode one protocol line as ``message_type``. Raises `msgspec.DecodeError` if invalid."""
     message: M = msgspec.json.decode(line, type=message_type)
     return message

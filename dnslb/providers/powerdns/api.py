@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -12,8 +11,6 @@ import msgspec
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers.common import http_api
 from dnslb.providers.common.generic_provider import AsyncCache
-
-T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
 URL_ADVICE = "check powerdns-url, and that pdns.conf has api=yes"
@@ -204,7 +201,7 @@ class PowerDnsApi:
         settings = await self._read_if_allowed(path, action, tuple[_Setting, ...])
         return {setting.name: setting.value for setting in settings or ()}
 
-    async def _read_if_allowed(self, path: str, action: str, response_type: type[T]) -> T | None:
+    async def _read_if_allowed[T](self, path: str, action: str, response_type: type[T]) -> T | None:
         """GET ``path``; return None if refused, since a proxy may limit a key to records."""
         try:
             return await self._api.read(path, action, response_type)

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -33,8 +32,6 @@ from dnslb.providers.powerdns.api import (
     PowerDnsApi,
     normalize_name,
 )
-
-T = TypeVar("T")
 
 NAMES_MAX = 16
 """With more names than this, one request for the whole zone is tried first."""
@@ -61,7 +58,9 @@ class PowerDnsReading:
     """Names at which a malformed or disabled record would make PowerDNS reject a CNAME."""
 
 
-async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+async def gather_by_name[T](
+    names: Iterable[str], func: Callable[[str], Awaitable[T]]
+) -> dict[str, T]:
     """Run ``func`` for each name with limited concurrency, and return the results by name.
 
     The first error cancels the other calls and is raised.
@@ -86,7 +85,7 @@ async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T
     return results_by_name
 
 
-async def none_if_malformed(awaitable: Awaitable[T]) -> T | None:
+async def none_if_malformed[T](awaitable: Awaitable[T]) -> T | None:
     """Await a call, or return None if its HTTP status indicates a malformed stored record."""
     try:
         return await awaitable

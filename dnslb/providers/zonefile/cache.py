@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
@@ -25,7 +25,6 @@ SETTLE_S = 1.0
 """How long to wait before reading an externally modified file, which may still be being written."""
 SETTLE_WAITS_MAX = 5
 """How often a read waits `SETTLE_S` for a file that keeps changing, before it fails."""
-T = TypeVar("T")
 
 
 class _FileStillChanging(ProviderTemporary):
@@ -98,10 +97,10 @@ class ZoneFileCache:
         # Parsing is CPU-bound, so it gets only two threads, which leaves CPU for the event loop.
         self._read_limiter = trio.CapacityLimiter(2)
 
-    async def in_thread(self, func: Callable[[], T]) -> T:
+    async def in_thread[T](self, func: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(func, limiter=self._read_limiter)
 
-    async def once_quiet(self, read: Callable[[float], Awaitable[T]]) -> T:
+    async def once_quiet[T](self, read: Callable[[float], Awaitable[T]]) -> T:
         """Call ``read`` with the current time, and repeat that while the file is being edited."""
         for _ in range(SETTLE_WAITS_MAX):
             try:

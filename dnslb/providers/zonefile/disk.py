@@ -419,7 +419,7 @@ def _copy_attributes(snapshot: FileSnapshot, file_stat: os.stat_result, descript
 def _xattr_names(path: Path) -> list[str]:
     try:
         return os.listxattr(path)
-    except (OSError, AttributeError):  # the file system or OS has no extended attributes
+    except OSError, AttributeError:  # the file system or OS has no extended attributes
         return []
 
 

@@ -42,9 +42,7 @@ _RTYPE_BY_GENERIC_NAME = {
 }
 _IN_CLASS_NAMES = ("IN", "CLASS1")
 
-# The patterns below avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names. They
-# use atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian
-# 12).
+# The patterns below avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names.
 _QUOTED = r'"(?>(?:[^"\\\r\n]++|\\.)*)"'
 _PAREN_GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
 _REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_PAREN_GROUP})*)(?:\r\n?+|\n|\Z)'
@@ -509,7 +507,7 @@ class _ZoneScanner:
             return ""
         try:
             return _canonical_rdata(rtype, words)
-        except (InvalidValue, ValueError):
+        except InvalidValue, ValueError:
             self._raise_at(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
 
     def _read_complex_entry(self, start: int, end: int) -> None:

@@ -25,7 +25,6 @@ import select
 import socket
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from dnslb.model.checks.monitor import HostPort, Monitor
 from dnslb.net.clock import mono_s
@@ -33,7 +32,6 @@ from dnslb.sources.prober.checks.tcp import start_connect
 from dnslb.sources.prober.graceful_close import GracefulCloser
 from dnslb.sources.prober.result import CheckFailed
 
-K = TypeVar("K")
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.sources.prober.held")
 
@@ -92,7 +90,7 @@ def default_idle_connections_max() -> int:
 
 
 @dataclass(slots=True, eq=False)
-class _ServerState(Generic[K]):
+class _ServerState[K]:
     """The idle connection to one address and port, and what is known about that server."""
 
     sock: socket.socket | None = None
@@ -123,7 +121,7 @@ class _ServerState(Generic[K]):
 
 
 @dataclass(slots=True, eq=False)
-class TrackedRequest(Generic[K]):
+class TrackedRequest[K]:
     """One request of a health check, and how it interacts with the idle connection to the same
     server.
     """
@@ -157,7 +155,7 @@ class TrackedRequest(Generic[K]):
         return self.idle_sock is not None and self.idle_sock is self.state.evicted_sock
 
 
-class IdleConnectionManager(Generic[K]):
+class IdleConnectionManager[K]:
     """Manages the idle connections to all checked servers.
 
     For each request, call `begin`, then `keep` if its connection is to stay open, then `end`. The

@@ -25,7 +25,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
@@ -40,11 +40,9 @@ from dnslb.sources.prober.limiter_rules import (
     is_own_status,
 )
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class _Request(Generic[T]):
+class _Request[T]:
     send: Callable[[Pace], Awaitable[T]]
     status_of: Callable[[T], int]
 
@@ -106,7 +104,7 @@ class OneOffBudget:
     def confirm_limiter(self, host: str, status: int) -> None:
         self._addresses[host].confirm_limiter(status)
 
-    async def send(
+    async def send[T](
         self,
         host: str,
         send: Callable[[Pace], Awaitable[T]],
@@ -136,7 +134,9 @@ class OneOffBudget:
         finally:
             address.test_count -= 1
 
-    async def _handle_rejection(self, address: _Address, request: _Request[T], rejection: T) -> T:
+    async def _handle_rejection[T](
+        self, address: _Address, request: _Request[T], rejection: T
+    ) -> T:
         """Run as much of the test as this rejection needs, and return the latest response."""
         status = request.status_of(rejection)
         rejected_at = mono_s()
@@ -155,7 +155,7 @@ class OneOffBudget:
                 return await self._wait_out_ban(address, request, rejection)
             return rejection
 
-    async def _send_once(
+    async def _send_once[T](
         self, address: _Address, request: _Request[T], *, is_optional: bool
     ) -> T | None:
         while not address.limiter_status:
@@ -173,7 +173,7 @@ class OneOffBudget:
             response: T = await self._send_in_turn(address, request)
             return response
 
-    async def _test(self, address: _Address, request: _Request[T], rejection: T) -> T:
+    async def _test[T](self, address: _Address, request: _Request[T], rejection: T) -> T:
         """Find out whether a limiter has rejected ``request``, and return its latest response."""
         status = request.status_of(rejection)
         if not address.limiter_status:
@@ -187,7 +187,7 @@ class OneOffBudget:
             return await self._presume_ban(address, request, response)
         return response
 
-    async def _presume_ban(self, address: _Address, request: _Request[T], rejection: T) -> T:
+    async def _presume_ban[T](self, address: _Address, request: _Request[T], rejection: T) -> T:
         if not address.limiter_status:
             address.limiter_status = request.status_of(rejection)
             address.is_ban_presumed = True
@@ -214,14 +214,14 @@ class OneOffBudget:
         address.confirm_limiter(status)
         return True
 
-    async def _wait_out_ban(self, address: _Address, request: _Request[T], rejection: T) -> T:
+    async def _wait_out_ban[T](self, address: _Address, request: _Request[T], rejection: T) -> T:
         if address.has_had_quiet:
             return rejection  # The ban outlasts any command.
         address.has_had_quiet = True
         address.pause(QUIET_S)
         return await self._repeat(address, request, rejection)
 
-    async def _repeat(self, address: _Address, request: _Request[T], rejection: T) -> T:
+    async def _repeat[T](self, address: _Address, request: _Request[T], rejection: T) -> T:
         """Return the new response if there is time for one. Another status confirms a limiter."""
         if not self._has_time(address):
             return rejection
@@ -238,7 +238,7 @@ class OneOffBudget:
     def _has_time(self, address: _Address) -> bool:
         return address.next_turn_at < self._deadline
 
-    async def _send_in_turn(self, address: _Address, request: _Request[T]) -> T:
+    async def _send_in_turn[T](self, address: _Address, request: _Request[T]) -> T:
         # This wait must not count towards the request's timeout.
         await trio.sleep_until(max(mono_s(), address.next_turn_at))
         async with self._slots:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 import trio
@@ -15,10 +14,8 @@ from dnslb.net.system.file_io_timeouts import read_file
 
 RETRY_S = 60.0
 
-T = TypeVar("T")
 
-
-class StateFile(Generic[T]):
+class StateFile[T]:
     """Reads and writes one file; without a ``path``, nothing is stored.
 
     A problem with the file stops no check. It is logged with ``consequence``.
@@ -39,7 +36,7 @@ class StateFile(Generic[T]):
             pass  # There has been nothing to remember yet.
         except OSError as error:
             self._warn(f"cannot be read: {error.strerror}")
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             self._warn("is corrupt")
         return None
 

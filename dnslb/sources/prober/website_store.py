@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from dnslb.sources.prober.state_file import StateFile
 
@@ -24,10 +23,8 @@ _SAVE_DELAY_S = 5.0
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
-
-class WebsiteStore(Generic[T]):
+class WebsiteStore[T]:
     """A `WebsiteValues` that is stored at ``path``, if given.
 
     A website stays when its check is removed, because the monitor list is incomplete after a start,

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -75,7 +75,6 @@ class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_JSON_KEYS):
     did_change: bool = False
 
 
-Decoded = TypeVar("Decoded")
 MatchedBy = Literal["id", "position", "address"]
 
 _decode_statuses = msgspec.json.Decoder(list[LegacyStatus]).decode
@@ -391,13 +390,7 @@ def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> Fe
     monitor_indexes: list[int | None] = []
     ids: list[str] = []
     problems: list[str] = []
-    cas: Sequence[str] = ()
-    raw_entries: Sequence[str | msgspec.Raw]
-    if is_rich:
-        check_list = _decode_or_raise(_decode_check_list, body, "monitor")
-        raw_entries, cas = check_list.checks, check_list.cas
-    else:
-        raw_entries = _decode_or_raise(_decode_urls, body, "monitor")
+    raw_entries, cas = _split_monitor_list(body, is_rich=is_rich)
     for entry_number, raw_entry in enumerate(raw_entries, start=1):
         name = ""
         lb_names: tuple[str, ...] = ()
@@ -491,7 +484,19 @@ def decode_rechecks(body: bytes) -> RecheckRequests:
     return _decode_or_raise(_decode_rechecks, body, "recheck")
 
 
-def _decode_or_raise(decode: Callable[[bytes], Decoded], body: bytes, entry_kind: str) -> Decoded:
+def _split_monitor_list(
+    body: bytes, *, is_rich: bool
+) -> tuple[Sequence[str | msgspec.Raw], Sequence[str]]:
+    """Return the entries, each a URL or an undecoded check, and the CAs that checks refer to."""
+    if not is_rich:
+        return _decode_or_raise(_decode_urls, body, "monitor"), ()
+    check_list = _decode_or_raise(_decode_check_list, body, "monitor")
+    return check_list.checks, check_list.cas
+
+
+def _decode_or_raise[Decoded](
+    decode: Callable[[bytes], Decoded], body: bytes, entry_kind: str
+) -> Decoded:
     """Decode ``body``; on failure raise a `SourceError` that names the entry, counting from 1."""
     try:
         return decode(body)

@@ -5,18 +5,16 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.widgets.column_layout import ColumnLayout
 from dnslbctl.state.balancer_model import BalancerModel
 from dnslbctl.text.output import Span
 
-Row = TypeVar("Row")
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Column(ColumnLayout, Generic[Row]):
+class Column[Row](ColumnLayout):
     """A column's heading and size, with the function that formats its cell of a row."""
 
     cell: Callable[[Row], Span]
@@ -24,7 +22,7 @@ class Column(ColumnLayout, Generic[Row]):
     """Formats its cell in the row of a load balancer, which only the Endpoints pane has."""
 
 
-class Table(ABC, Generic[Row]):
+class Table[Row](ABC):
     """Formats the rows of a pane, with the columns that were last laid out."""
 
     def __init__(self, fmt: RowFormatter) -> None:

@@ -10,6 +10,7 @@ import sqlite3
 import subprocess
 import sys
 import textwrap
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -83,7 +84,8 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(raft_cli: RaftC
     assert "dnslbctl raft add-voter c 127.0.0.1:3652 " in raft_cli.out
     assert raft_cli.run(*BOTH_DEAD_FLAGS) == 1
     assert f"a is the only voter of cluster {configuration.cluster_id}" in raft_cli.err
-    assert RaftLog(SqliteStore(raft_cli.raft_dir / "a")).configuration == configuration
+    with closing(SqliteStore(raft_cli.raft_dir / "a")) as store:
+        assert RaftLog(store).configuration == configuration
 
 
 def test_dry_run_shows_the_plan_and_changes_nothing(raft_cli: RaftCli) -> None:

@@ -157,7 +157,9 @@ def test_checks_are_shared_only_if_their_passwords_match(
         '[lb."{}.example.org"]\nendpoints = ["https://192.0.2.1"]\nuser = "kim"\npassword = "{}"\n'
     )
     config = loader.load(
-        "".join(map(table_template.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1")))
+        "".join(
+            map(table_template.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1"), strict=False)
+        )
     )
     monitor_a, monitor_b, monitor_c = (lb.endpoints[0].monitor for lb in config.loadbalancers)
     assert monitor_a == monitor_c

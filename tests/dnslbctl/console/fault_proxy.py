@@ -34,7 +34,6 @@ class FaultProxy:
         if self._server is not None:
             self._server.close()
             self._server = None
-            self.path.unlink()
         for task in self._relay_tasks:
             task.cancel()
         await asyncio.gather(*self._relay_tasks, return_exceptions=True)
@@ -67,7 +66,7 @@ class FaultProxy:
                     await writer.drain()
             finally:
                 request_task.cancel()
-        except (ConnectionError, asyncio.CancelledError):
+        except ConnectionError, asyncio.CancelledError:
             pass  # one of both ends left, or the test cut it
         finally:
             writer.close()

@@ -22,7 +22,7 @@ from tests.doubles.operations import ep, make_lb_view, make_log_entry, make_stat
 STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 
 
-async def consume_events(events: AsyncGenerator[object, None]) -> None:
+async def consume_events(events: AsyncGenerator[object]) -> None:
     async for _ in events:
         pass
 

@@ -80,7 +80,7 @@ def summary(state, at_wall):
 
 def test_summaries_before_and_after_a_failure_are_not_added_up():
     states = ["up", "up", "down", "down", "up", "up"]
-    assert sizes(fold_events(map(summary, states, range(6)))) == [2, 2, 2]
+    assert sizes(fold_events(map(summary, states, range(6), strict=False))) == [2, 2, 2]
 
 
 def test_name_that_a_summary_includes_is_not_counted_twice():

@@ -130,7 +130,7 @@ class FakeAutoDns:
                     if connection.our_state is not h11.DONE:
                         return
                     connection.start_next_cycle()
-        except (trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError):
+        except trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError:
             # The client hung up, as it may at any time.
             return
 

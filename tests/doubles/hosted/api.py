@@ -10,14 +10,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 API_TOKEN = "not-a-real-token"
 ZONE, INNER_ZONE = "example.org", "sub.example.org"
 RRsets = dict[tuple[str, str], tuple[int, list[str]]]
 """TTL and values by absolute name and type."""
-T = TypeVar("T")
 
 
 class Call(NamedTuple):
@@ -99,13 +98,13 @@ class FakeHostedApi(ABC):
         self.put_rrset(name, "A", 3600, self.rrsets()[name, "A"][1])
         return 3600
 
-    def page_at(self, items: Sequence[T], offset: object, size: object) -> tuple[list[T], int]:
+    def page_at[T](self, items: Sequence[T], offset: object, size: object) -> tuple[list[T], int]:
         """Return a page of ``items``, and the offset of the next one; 0 after the last page."""
         start = int(str(offset or 0))
         end = start + min(int(str(size)), self.page_size_max)
         return list(items[start:end]), end if end < len(items) else 0
 
-    def numbered_page(
+    def numbered_page[T](
         self, items: Sequence[T], number: object, size: object
     ) -> tuple[list[T], int]:
         """Return the page ``number``, counted from 1, and the number of pages."""

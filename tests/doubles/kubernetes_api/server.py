@@ -153,7 +153,7 @@ class KubernetesApi:
                     await stream.aclose()
                     break
                 connection.start_next_cycle()
-        except (trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError):
+        except trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError:
             self.activity_counts["broken"] += 1
 
     def authenticate(self, authorization: str, cert_user: str) -> str:

@@ -6,7 +6,6 @@ import random
 import zlib
 from collections.abc import Callable
 from itertools import pairwise
-from typing import TypeVar
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import Effects, RaftMember
@@ -33,7 +32,6 @@ from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
 
-Kind = TypeVar("Kind", bound=Message)
 INCARNATION = "ab"
 
 
@@ -135,7 +133,9 @@ class MemberHarness:
         self.record_effects(effects)
         return ticket
 
-    def sent_of_type(self, message_type: type[Kind], peer: str | None = None) -> list[Kind]:
+    def sent_of_type[Kind: Message](
+        self, message_type: type[Kind], peer: str | None = None
+    ) -> list[Kind]:
         """Return all messages of a kind that the member has sent, to one peer or to all."""
         return [
             message

@@ -95,7 +95,7 @@ def build(kind: Any, plain: Any) -> Any:
     if isinstance(plain, list):
         is_uniform = origin is frozenset or arguments[-1] is Ellipsis
         kinds = arguments[:1] * len(plain) if is_uniform else arguments
-        return origin(map(build, kinds, plain))
+        return origin(map(build, kinds, plain, strict=False))
     if origin is tuple:
         return tuple(plain.split(" "))
     return kind(*plain.split(" ")) if hasattr(kind, "_fields") else plain

@@ -84,7 +84,7 @@ class Operator:
         """Judge the advice that ``servers``, ``status`` and the console show."""
         try:
             status, advice_by_address = await self._simulation.request(self._member, "drains")
-        except (ConnectionError, trio.BrokenResourceError):
+        except ConnectionError, trio.BrokenResourceError:
             if not self._is_reconfiguring:
                 raise
         if self._is_reconfiguring:

@@ -7,7 +7,6 @@ import json
 import ssl
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -149,13 +148,10 @@ async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: P
         assert kube_api.api.requests[0].user == "robot"
 
 
-async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
+async def test_a_ca_without_key_identifiers_is_trusted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Amazon EKS issues such CAs. From Python 3.13 on, urllib3 rejects them by default."""
-    from urllib3.util import ssl_
-
-    monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))
+    """Amazon EKS issues such CAs. urllib3 rejects them by default."""
     tls_files = CertificateAuthority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
     assert tls_files.cert is not None
     tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

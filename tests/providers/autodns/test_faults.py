@@ -355,7 +355,7 @@ async def test_zone_converges_despite_random_faults(
             reading = await autodns_harness.provider.read(ZONE, NAMES)
             if reading.rrsets.get(desired_rrset.key) != desired_rrset:
                 await autodns_harness.write(desired_rrset)
-        except (ProviderTemporary, OutcomeUnknown, ProviderConflict):
+        except ProviderTemporary, OutcomeUnknown, ProviderConflict:
             await trio.sleep(1)
             continue
         if attempt >= 40:

@@ -78,7 +78,7 @@ class ScriptedServer:
                 del buffer[:frame_size]
                 self.requests.append(message)
                 await (self.handler or respond)(self, stream, message)
-        except (trio.ClosedResourceError, trio.BrokenResourceError):
+        except trio.ClosedResourceError, trio.BrokenResourceError:
             return
         finally:
             self.open_connection_count -= 1

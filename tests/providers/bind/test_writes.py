@@ -440,7 +440,7 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartN
             desired_rrset = address_rrset(WWW, address, *reading.rrsets[WWW_A_KEY].values)
             try:
                 prepared_write = await provider.prepare(make_plan(reading, desired_rrset), TOKEN)
-            except (ProviderConflict, WriteBlocked):
+            except ProviderConflict, WriteBlocked:
                 continue
             try:
                 await prepared_write.send()

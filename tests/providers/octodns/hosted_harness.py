@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import pytest
 
@@ -43,7 +43,6 @@ from tests.providers.octodns.extra_classes import (
 )
 from tests.providers.octodns.harness import run_in_process
 
-A = TypeVar("A", bound=FakeHostedApi)
 MARKER_NAME = f"_dnslb.{ZONE}"
 PROVIDER_CLASS_BY_API: dict[type[FakeHostedApi], str] = {
     Cloudflare: "octodns_cloudflare.CloudflareProvider",
@@ -57,7 +56,7 @@ Those of deSEC and Hetzner are in the extra ``tests-hosted``, so their tests mus
 """
 
 
-class HostedHarness(Generic[A]):
+class HostedHarness[A: FakeHostedApi]:
     """Implements `ProviderHarness` and `FenceHarness`. ``sleep_durations_s`` has the pauses."""
 
     def __init__(self, api: A, settings: dict[str, Any], sleep_durations_s: list[float]) -> None:
@@ -141,7 +140,7 @@ class HostedHarness(Generic[A]):
         }
 
 
-Host = Callable[[A], HostedHarness[A]]
+type Host[A: FakeHostedApi] = Callable[[A], HostedHarness[A]]
 
 
 @pytest.fixture
@@ -153,7 +152,7 @@ def service_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Ho
     monkeypatch.setattr("time.sleep", sleeps_s.append)
     with ExitStack() as stack:
 
-        def start_harness(api: A) -> HostedHarness[A]:
+        def start_harness[A: FakeHostedApi](api: A) -> HostedHarness[A]:
             stack.enter_context(api.serving())
             settings = _redirect_provider_to(api, monkeypatch, sleeps_s, tmp_path)
             return HostedHarness(api, settings, sleeps_s)

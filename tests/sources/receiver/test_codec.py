@@ -395,7 +395,7 @@ def test_number_of_sanitized_messages_is_limited() -> None:
             "status 1, Healthy: expected bool, got str",
         ),
         (
-            b'[{"IP":"","Port":0,"Healthy":true,"x":' + b"[" * 100_000,
+            b'[{"IP":"","Port":0,"Healthy":true,"x":' + b"[" * 2_000_000,
             "the list of status entries is nested too deep",
         ),
     ],

@@ -165,7 +165,7 @@ def process_state_and_parent(pid: int) -> tuple[str, int]:
     """Return a process's state as in proc(5), and its parent. Z is a zombie."""
     try:
         state, parent_pid = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "X", 0
     return state, int(parent_pid)
 

@@ -9,7 +9,7 @@ A partition drops packets in one direction without any error, and closes no conn
 from __future__ import annotations
 
 import contextlib
-import ctypes
+import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
@@ -160,19 +160,13 @@ def _in_namespace(namespace: str) -> Iterator[None]:
         try:
             yield
         finally:
-            _set_namespace(original_ns.fileno())
+            os.setns(original_ns)
 
 
 def enter_namespace(namespace: str) -> None:
     """Move this thread into the namespace."""
     with open(namespace, "rb") as target_ns:
-        _set_namespace(target_ns.fileno())
-
-
-def _set_namespace(namespace: int) -> None:
-    """setns(2); `os.setns` came with Python 3.12."""
-    if ctypes.CDLL(None, use_errno=True).setns(namespace, 0) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+        os.setns(target_ns)
 
 
 def require_namespaces() -> None:

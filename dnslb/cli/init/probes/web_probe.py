@@ -154,7 +154,9 @@ class WebProber:
 
     async def _run_detection(self, endpoints: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
         checks = detection_checks(endpoints)
-        return tuple(map(detection_result, checks, await gather(checks, self._run_check)))
+        return tuple(
+            map(detection_result, checks, await gather(checks, self._run_check), strict=False)
+        )
 
     async def _probe_servers(self, endpoints: Sequence[Endpoint], path: str) -> WebProbeResult:
         detections = await self._run_detection(endpoints)
@@ -369,7 +371,7 @@ class WebProber:
         try:
             with trio.fail_after(monitor.timeout_s):
                 response = await send_request(monitor, first_target(monitor), self._trust, None)
-        except (CheckFailed, trio.TooSlowError):
+        except CheckFailed, trio.TooSlowError:
             return 0, b""
         return response.status, response.body
 

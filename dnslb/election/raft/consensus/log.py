@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, Protocol, Self, TypeVar
+from typing import Literal, NamedTuple, Protocol, Self
 
 import msgspec
 from msgspec import Struct
@@ -150,10 +150,11 @@ def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | 
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 _change_decoder = msgspec.msgpack.Decoder(ConfigurationChange)
-Decoded = TypeVar("Decoded")
 
 
-def decode(decoder: msgspec.msgpack.Decoder[Decoded], data: bytes, error_text: str) -> Decoded:
+def decode[Decoded](
+    decoder: msgspec.msgpack.Decoder[Decoded], data: bytes, error_text: str
+) -> Decoded:
     """Decode MessagePack data. Raises `InvalidValue` with ``error_text`` as the message prefix."""
     try:
         return decoder.decode(data)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace as with_
@@ -44,7 +44,6 @@ The counts of all load balancers without a recent withdrawal are added up and st
 key.
 """
 _SAMPLE_SIZE = 200
-_Value = TypeVar("_Value")
 _FlapRow = tuple[int, float | None, float, int]
 
 
@@ -278,9 +277,9 @@ def _is_same_flaps(shift_s: float, old_flaps: Flaps, new_flaps: Flaps) -> bool:
     )
 
 
-def _diff_mappings(
-    old: Mapping[Any, _Value], new: Mapping[Any, _Value], is_same: Callable[[_Value, _Value], bool]
-) -> dict[Any, _Value | None]:
+def _diff_mappings[Value](
+    old: Mapping[Any, Value], new: Mapping[Any, Value], is_same: Callable[[Value, Value], bool]
+) -> dict[Any, Value | None]:
     """Return None for each removed key, followed by the new and changed items."""
     updates = {key: v for key, v in new.items() if key not in old or not is_same(old[key], v)}
     return {key: None for key in old if key not in new} | updates

@@ -51,7 +51,7 @@ def _read_sibling(directory: Path) -> SiblingMember | None:
             copy_store(directory, Path(temp_dir))
             log = RaftLog(SqliteStore(Path(temp_dir)))
             log.close()
-    except (OSError, ValueError, StoreError, RaftInvariantError):
+    except OSError, ValueError, StoreError, RaftInvariantError:
         return None
     member = log.configuration.member(directory.name)
     if member is None or member.incarnation != log.incarnation:

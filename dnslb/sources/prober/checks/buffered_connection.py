@@ -39,7 +39,7 @@ class Connection:
                 data = data[self.sock.send(data) :]
             except BlockingIOError:
                 await trio.lowlevel.wait_writable(self.sock)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 return  # the next read returns the server's error message, or reports the close
             except OSError as error:
                 raise CheckFailed(result_of_connection_error(error)) from error
@@ -61,7 +61,7 @@ class Connection:
                 return self.sock.recv(_CHUNK_BYTES)
             except BlockingIOError:
                 continue
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 return b""
             except OSError as error:
                 raise CheckFailed(result_of_connection_error(error)) from error

@@ -12,8 +12,6 @@ from dnslb.sources.prober.checks.buffered_connection import CLOSED, Connection
 from dnslb.sources.prober.result import CheckFailed, failed
 
 _CHUNK_BYTES = 16_384
-_OP_LEGACY_SERVER_CONNECT = 0x4
-"""Accept a server without RFC 5746. The `ssl` module has this constant since Python 3.12."""
 
 
 class TlsRefused(CheckFailed):
@@ -28,7 +26,7 @@ def _context() -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_NONE
     context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     context.set_ciphers("DEFAULT:@SECLEVEL=0")
-    context.options |= _OP_LEGACY_SERVER_CONNECT
+    context.options |= ssl.OP_LEGACY_SERVER_CONNECT  # Accept a server without RFC 5746.
     return context
 
 

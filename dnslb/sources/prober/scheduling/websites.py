@@ -26,7 +26,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from dnslb.model.balancers.auto_checks import is_options_check, is_paced_url
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
@@ -42,10 +42,7 @@ _CLOCK_MARGIN_S = 0.01
 """A check that is timed for the end of `PATIENCE_S` may start slightly early."""
 
 
-T = TypeVar("T")
-
-
-class WebsiteValues(Protocol[T]):
+class WebsiteValues[T](Protocol):
     """A value for each website, by `Website.key`."""
 
     def get(self, key: str, /) -> T | None: ...

@@ -9,6 +9,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -329,7 +330,7 @@ ERRORS_BY_STATEMENT = {
 @pytest.mark.parametrize("statement", ERRORS_BY_STATEMENT)
 def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     write_store(tmp_path)
-    with sqlite3.connect(tmp_path / DATABASE_NAME) as connection:
+    with closing(sqlite3.connect(tmp_path / DATABASE_NAME)) as connection, connection:
         connection.execute(statement)
     connection.close()
     with pytest.raises(StoreError) as exc_info:
@@ -348,7 +349,7 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
 )
 def test_what_another_program_wrote_is_refused(tmp_path: Path, statement: str, reason: str) -> None:
     write_store(tmp_path)
-    with sqlite3.connect(tmp_path / DATABASE_NAME) as connection:
+    with closing(sqlite3.connect(tmp_path / DATABASE_NAME)) as connection, connection:
         connection.execute(statement)
     connection.close()
     with pytest.raises(StoreError, match=reason):

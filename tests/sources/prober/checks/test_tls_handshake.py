@@ -78,7 +78,6 @@ async def test_server_with_old_ciphers_passes(
 async def test_tls_check_sends_close_notify(trust_store: TrustStore) -> None:
     context = endpoints.make_server_tls_context(CA.issue_cert("127.0.0.1"))
     # Some versions of Python set this option, which hides a missing close_notify.
-    context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
     send_outcome, outcomes = trio.open_memory_channel[bytes | trio.BrokenResourceError](1)
 
     async def serve(stream: trio.abc.Stream) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -26,7 +26,6 @@ ApiAttributes = Mapping[str, Any]
 """The API fields of one record that are not visible in DNS, such as its comment."""
 _PERMANENT_STATUSES = DENIED_STATUSES | {400, 422}
 """The HTTP statuses after which a retry cannot succeed."""
-T = TypeVar("T")
 
 
 class Adapter:
@@ -53,7 +52,7 @@ class Adapter:
         """
         return ""
 
-    def plain_records(
+    def plain_records[T](
         self, records: Iterable[T], as_special: Callable[[T], SpecialRecord | None]
     ) -> list[T]:
         """Return the API objects that the class may see, and add the rest to `special_records`."""

@@ -74,7 +74,7 @@ async def _negotiate_alpn(monitor: Monitor, context: ssl.SSLContext) -> str | No
         try:
             conn = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
             stream = await handshake(first_target(monitor), conn, context, None, monitor)
-        except (CheckFailed, OSError, trio.BrokenResourceError):
+        except CheckFailed, OSError, trio.BrokenResourceError:
             return None
         alpn_protocol: str | None = stream.selected_alpn_protocol()
         return alpn_protocol

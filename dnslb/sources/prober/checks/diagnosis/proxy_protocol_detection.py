@@ -44,7 +44,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
                 await stream.send_all(V2_LOCAL_HEADER + request)
                 return _VALID_REPLY.match(await stream.receive_some(http.CHUNK_BYTES)) is not None
-        except (CheckFailed, OSError, trio.BrokenResourceError):
+        except CheckFailed, OSError, trio.BrokenResourceError:
             return False
     return False
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
@@ -19,8 +19,6 @@ from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 CONNECT_TIMEOUT_S = 3.0
 LOGIN_TIMEOUT_S = 2.0
-
-T = TypeVar("T")
 
 
 class ResponseSample(NamedTuple):
@@ -67,7 +65,7 @@ async def sample_response(
     return sample
 
 
-async def query_server(
+async def query_server[T](
     monitor: Monitor, query: Callable[[Connection], Awaitable[T]], timeout_s: float
 ) -> T | None:
     """Run ``query`` on a new connection; return None if that fails or times out."""

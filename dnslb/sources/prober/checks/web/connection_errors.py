@@ -16,7 +16,6 @@ from dnslb.net.tls import (
     describe_handshake_error,
     describe_verify_error,
     is_certificate_rejection,
-    is_unexpected_eof,
 )
 from dnslb.sources.prober.checks.web.codec import CLOSED
 from dnslb.sources.prober.result import CheckResult, delayed_error_result, failed, inconclusive
@@ -51,7 +50,7 @@ _REASONS_BY_VERIFY_CODE = {
 def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -> CheckResult:
     """Return the check result for a broken stream, derived from the underlying exception."""
     for cause in causes_of(error, BaseException):
-        if isinstance(cause, ssl.SSLError) and is_unexpected_eof(cause):
+        if isinstance(cause, ssl.SSLEOFError):
             return CLOSED
         if isinstance(cause, ssl.SSLCertVerificationError):
             if cause.verify_code == _VERIFY_CODE_NOT_YET_VALID and wall_s() < PLAUSIBLE_WALL_MIN:

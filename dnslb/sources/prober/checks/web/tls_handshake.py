@@ -107,7 +107,7 @@ async def handshake(
 
 def _unverified_chain(stream: trio.SSLStream[Any]) -> list[Any]:
     try:
-        # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
+        # The public method returns only DER, which the standard library cannot parse.
         untyped_stream: Any = stream
         return untyped_stream._ssl_object._sslobj.get_unverified_chain() or []
     except AttributeError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from functools import lru_cache
 from typing import Any
 
@@ -13,11 +14,10 @@ def verified_periods(tls_stream: Any) -> list[Validity]:
 
     Any other certificate that the server sends, such as an expired cross-signed one, is left out.
     """
-    # Neither trio nor Python before 3.13 has a public way to get the chain.
-    chain = tls_stream._ssl_object._sslobj.get_verified_chain() or ()
-    return [_period_of(certificate.public_bytes()) for certificate in chain]
+    # trio does not forward this method.
+    return [_period_of(der) for der in tls_stream._ssl_object.get_verified_chain()]
 
 
 @lru_cache(maxsize=256)
-def _period_of(pem: str) -> Validity:
-    return Validity.of_chain(pem.encode())
+def _period_of(der: bytes) -> Validity:
+    return Validity.of_chain(ssl.DER_cert_to_PEM_cert(der).encode())
