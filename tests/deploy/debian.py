@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 
@@ -19,39 +19,37 @@ from tests.repository import ROOT
 
 BUILD_SCRIPT = "docs/deploy/debian/build"
 PACKAGE_FILES_DIR = "usr/lib/dnslb/files"
-PYTHON = "/usr/bin/python3"
+PYTHON = Path(sys.base_prefix, "bin/python3.15")
 
 
-def require_build_tools() -> None:
-    """Skip the test if the package cannot be built here."""
-    require_program("dh")
-    result = subprocess.run([PYTHON, "-c", "import ensurepip"], capture_output=True, check=False)
-    if result.returncode:
-        pytest.skip(f"{PYTHON} lacks ensurepip: install the Debian package python3-venv")
-
-
-def build_package(directory: Path, source: Path = ROOT) -> Path:
-    """Build the package of a source tree, for this machine's Python only."""
-    version_script = "import sys; print('%d.%d' % sys.version_info[:2])"
-    version_result = subprocess.run(
-        [PYTHON, "-c", version_script], capture_output=True, text=True, check=True
-    )
-    environ = {
-        **MACHINE_ENVIRON,  # pip may need a proxy or an index
-        "PATH": f"/usr/bin:/bin:{os.environ['PATH']}",  # with Debian's Python first
-        "PYTHONS": version_result.stdout.strip(),
-        "DPKG_DEB_COMPRESSOR_TYPE": "none",
-    }
+def build_package(directory: Path) -> Path:
+    """Build the package, or skip the test if that is not possible here."""
+    environ = {"PATH": f"{PYTHON.parent}:/usr/bin:/bin:{os.environ['PATH']}"}
     dependencies = list(_installed_dependencies("dnslb"))
-    is_our_python = (
-        version_result.stdout.strip() == f"{sys.version_info.major}.{sys.version_info.minor}"
-    )
     # Otherwise the build needs wheels that only PyPI has, as it does with `tests/run --newest`.
-    if is_our_python and _are_pinned_versions(dependencies, source):
+    if _are_pinned_versions(dependencies):
         (wheel_dir := directory / "wheels").mkdir(parents=True)
         for dependency in dependencies:
             _build_wheel(dependency, wheel_dir)
         environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheel_dir)}
+    return _run_build(directory, ROOT, environ)
+
+
+def build_previous_package(directory: Path, source: Path) -> Path:
+    """Build the package of 0.12.0, which runs on Debian's own Python."""
+    script = "import ensurepip, sysconfig; print(sysconfig.get_python_version(), end='')"
+    command = ["/usr/bin/python3", "-c", script]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    if result.returncode:
+        pytest.skip("/usr/bin/python3 lacks ensurepip: install the Debian package python3-venv")
+    environ = {"PATH": f"/usr/bin:/bin:{os.environ['PATH']}", "PYTHONS": result.stdout}
+    return _run_build(directory, source, environ)
+
+
+def _run_build(directory: Path, source: Path, own_environ: Mapping[str, str]) -> Path:
+    require_program("dh")
+    # pip may need the machine's proxy or index.
+    environ = {**MACHINE_ENVIRON, **own_environ, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
     result = subprocess.run(
         [source / BUILD_SCRIPT, directory], env=environ, capture_output=True, text=True, check=False
     )
@@ -79,10 +77,10 @@ def _installed_dependencies(name: str) -> Iterator[Distribution]:
         ]
 
 
-def _are_pinned_versions(packages: list[Distribution], source: Path) -> bool:
+def _are_pinned_versions(packages: list[Distribution]) -> bool:
     """Return whether these have the versions in constraints.txt, which the build insists on."""
     version_by_package = dict(
-        re.findall(r"(?m)^(\S+)==(\S+)", (source / "tests/constraints.txt").read_text())
+        re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text())
     )
     return all(
         version_by_package.get(package.name, package.version) == package.version

@@ -143,6 +143,6 @@ class StubbedShell:
                 name, argv, cwd, stdin = json.loads(reader.read())
                 try:
                     reply = self._stubs_by_program[name](argv, Path(cwd), stdin)
-                except (AssertionError, KeyError, OSError, ValueError):
+                except AssertionError, KeyError, OSError, ValueError:
                     reply = ProgramResult(1, "", traceback.format_exc())
                 connection.sendall(json.dumps(reply).encode())

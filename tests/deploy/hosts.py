@@ -53,15 +53,10 @@ case "$1 $2" in
 *) exit 1 ;;
 esac
 """,
-    "apt-get": """#!/bin/sh
-set -e
-test "$*" != update || exit 0
-test "$1 $2" = "install -y"
-""",
     # Between two other hosts, both of which are this one.
     "scp": '#!/bin/sh\ntest "$1" = -3 && exec cp "${2#*:}" "${3#*:}"\n',
     # An environment in which pip installs the project out of the one that the tests run in.
-    "python3": f"""#!/bin/bash
+    "python3.15": f"""#!/bin/bash
 set -e
 test "$1 $2" = "-m venv"
 {PYTHON_DIR / "bin/python3"} -m venv --without-pip "$3"
@@ -116,6 +111,7 @@ class SystemdHost:
         if not stub_dir.exists():
             _write_stubs(stub_dir)
         (local_bin := directory / f"{name}.local").mkdir()
+        (local_bin / "python3.15").symlink_to(PYTHON_DIR / "bin/python3.15")
         site_packages_dir = next(Path(path) for path in sys.path if path.endswith("site-packages"))
         read_only_source_by_target = {
             SOURCE_DIR: ROOT,

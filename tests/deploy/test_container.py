@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import tomllib
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -305,15 +306,17 @@ class Buildah:
         return result.stdout.strip()
 
     def make_base_image(self) -> None:
-        """Debian with its Python, from Debian's packages: there may be no registry of images."""
+        """Debian from its packages, with this Python: there may be no registry of images."""
         os_release = dict(
             line.split("=", 1) for line in Path("/etc/os-release").read_text().splitlines() if line
         )
         tarball = self._directory / "base.tar"
+        has_packaged_python = sys.base_prefix == "/usr"
+        python_packages = ",python3,python3-venv" if has_packaged_python else ""
         subprocess.run(
             [
                 *("mmdebstrap", "--quiet", "--variant=minbase"),
-                "--include=python3,python3-venv,ca-certificates",
+                f"--include=ca-certificates{python_packages}",
                 *(os_release["VERSION_CODENAME"].strip('"'), str(tarball)),
             ],
             env=MACHINE_ENVIRON,
@@ -322,6 +325,8 @@ class Buildah:
         )
         container = self("from", "scratch")
         self("add", "--quiet", container, str(tarball), "/")
+        if not has_packaged_python:
+            self("add", "--quiet", container, f"{Path(sys.base_prefix).resolve()}/", "/usr/local")
         self("commit", "--quiet", container, BASE_IMAGE_TAG)
         tarball.unlink()
 

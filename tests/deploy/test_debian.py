@@ -19,7 +19,6 @@ from tests.deploy.debian import (
     PYTHON,
     build_later_release,
     build_package,
-    require_build_tools,
 )
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
@@ -55,7 +54,6 @@ ASSUME_ROLE_RESPONSE = """\
 
 @pytest.fixture(scope="module")
 def deb_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    require_build_tools()
     return build_package(tmp_path_factory.mktemp("debian"))
 
 
@@ -63,8 +61,8 @@ def deb_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.timeout(550)  # includes the build of the package
 def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path) -> None:
     subprocess.run(["dpkg-deb", "--extract", deb_file, tmp_path], check=True)
-    (tmp_path / "usr/bin/python3").symlink_to(PYTHON)  # The package's link to it is relative.
     bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
+    (bin_dir / "python3").symlink_to(PYTHON)  # as in the upgrade notes
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
     sample_path = "dnslb/config/sample.toml"  # The README links to it.
     installed_sample = tmp_path / "usr/share/doc/dnslb" / sample_path
@@ -163,6 +161,24 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     assert single_host.dns_setup.values(f"www.{ZONE}") == {IP_A}
     find_command = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
     assert single_host.run(find_command) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(550)  # as above
+def test_package_is_refused_without_a_python_that_the_service_can_run(
+    single_host: SingleHost, deb_file: Path
+) -> None:
+    link = "/usr/local/bin/python3.15"
+    single_host.run(f"rm -f {link} /usr/bin/python3.15")
+    with pytest.raises(AssertionError, match=r"install Python 3\.15 first"):
+        single_host.install(deb_file)
+    single_host.run(f"cp /bin/false ~/python && ln -s ~/python {link}")
+    with pytest.raises(AssertionError, match="leads into a home directory"):
+        single_host.install(deb_file)
+    single_host.run(f"ln -sf /bin/false {link}")
+    with pytest.raises(AssertionError, match="cannot import sqlite3 and ssl"):
+        single_host.install(deb_file)
+    assert single_host.run("find /usr/lib /etc -maxdepth 1 -name dnslb") == ""
 
 
 @pytest.mark.long

@@ -18,7 +18,7 @@ from tests.repository import ROOT
     ("packages_dir", "manual_dir"),
     [
         ("source", "source/docs"),
-        ("venv/lib/python3.11/site-packages", "venv/share/doc/dnslb/docs"),
+        ("venv/lib/python3.15/site-packages", "venv/share/doc/dnslb/docs"),
         ("usr/lib/dnslb/1.0/lib/python3/site-packages", "usr/share/doc/dnslb/docs"),
     ],
 )

@@ -27,5 +27,5 @@ def install_command(class_name: str) -> str:
     command = f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'"
     if PACKAGED_CLASS_DIR in sys.path:
         # Without --upgrade, pip leaves another version in the target directory.
-        command = f"python3 -m pip install --upgrade --target {PACKAGED_CLASS_DIR} octodns"
+        command = f"python3.15 -m pip install --upgrade --target {PACKAGED_CLASS_DIR} octodns"
     return f"{command} {requirement_for(class_name)}".rstrip()

@@ -34,7 +34,7 @@ GUIDE_PATH = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.m
 AGENTS = ("ams-1", "fra-1", "waw-1")
 IP_A, IP_B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
 MONITOR_LIST_JSON = f'["http://{IP_A}:80","http://{IP_B}:80"]'
-HOST_COMMANDS = ("python3", "export", "systemctl")
+HOST_COMMANDS = ("python3.15", "export", "systemctl")
 """Commands of the guide that are the machine's business, not this program's."""
 
 

@@ -1,10 +1,9 @@
-"""Install dnslb and its dependencies into one tree that supports several Python versions.
+"""Install dnslb and its dependencies into the trees of the two packages.
 
-libraries.py DNSLB KUBERNETES PYTHON...
+libraries.py DNSLB KUBERNETES
 
 DNSLB becomes a virtual environment, so that `sys.executable` finds the dependencies in child
-processes too. KUBERNETES receives the dependencies of the Kubernetes election. Extension modules
-have the Python version in their file names, so one directory can hold them for all versions.
+processes too. KUBERNETES receives the dependencies of the Kubernetes election.
 """
 
 from __future__ import annotations
@@ -15,9 +14,7 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-import zipfile
-from collections.abc import Collection, Iterable
-from importlib.metadata import distributions
+from collections.abc import Iterable
 from pathlib import Path
 from shutil import copytree, ignore_patterns, rmtree
 
@@ -55,24 +52,6 @@ class Pip:
         rmtree(target / "bin", ignore_errors=True)
 
 
-def add_modules_for(python: str, pip: Pip, target: Path, work_dir: Path) -> None:
-    """Add the extension modules for another Python version to the packages in `target`."""
-    binary_requirements = [
-        f"{distribution.metadata['Name']}=={distribution.version}"
-        for distribution in distributions(path=[str(target)])
-        if any(".cpython-" in path.name for path in distribution.files or ())
-    ]
-    if not binary_requirements:
-        return
-    wheels = work_dir / f"{target.name}-{python}"
-    options = ("--no-deps", "--only-binary", ":all:", "--python-version", python)
-    pip("download", *options, "--dest", wheels, *binary_requirements)
-    for wheel in wheels.iterdir():
-        with zipfile.ZipFile(wheel) as files:
-            modules = [name for name in files.namelist() if ".cpython-" in name]
-            files.extractall(target, modules)
-
-
 def write_commands(entry_points_by_name: dict[str, str], directory: Path, release: str) -> None:
     for name, entry in entry_points_by_name.items():
         module, _, function = entry.partition(":")
@@ -83,7 +62,7 @@ def write_commands(entry_points_by_name: dict[str, str], directory: Path, releas
         (directory / name).chmod(0o755)
 
 
-def build_libraries(main: Path, kubernetes: Path, pythons: Collection[str], work_dir: Path) -> None:
+def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
     (version,) = re.findall('__version__ = "(.*)"', Path("dnslb/__init__.py").read_text())
     site = main / "lib/python3/site-packages"
@@ -96,9 +75,6 @@ def build_libraries(main: Path, kubernetes: Path, pythons: Collection[str], work
     pip = Pip(work_dir / "pip")
     for target, requirements in requirements_by_dir.items():
         pip.install(requirements, target)
-        for python in pythons:
-            if python != _PYTHON_VERSION:
-                add_modules_for(python, pip, target, work_dir)
     for service in (route53 / "botocore/data").iterdir():
         if service.is_dir() and service.name not in AWS_SERVICES:
             rmtree(service)
@@ -107,15 +83,15 @@ def build_libraries(main: Path, kubernetes: Path, pythons: Collection[str], work
     (site / "more.pth").write_text("".join(f"{path}\n" for path in (*EXTRA_PATHS, ROUTE53_PATH)))
 
     (main / "bin").mkdir()
-    (main / "bin/python3").symlink_to("/usr/bin/python3")
-    for python in {_PYTHON_VERSION, *pythons}:
-        (main / "lib" / f"python{python}").symlink_to("python3")
-    (main / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
+    (main / "bin/python3").symlink_to(Path(sys.executable).resolve())
+    (main / "lib" / f"python{_PYTHON_VERSION}").symlink_to("python3")
+    # Without "home", Python finds its standard library through the link.
+    (main / "pyvenv.cfg").write_text("include-system-site-packages = false\n")
     write_commands(project["scripts"], main / "bin", f"{RELEASES_DIR}/{version}")
 
 
 if __name__ == "__main__":
     os.umask(0o022)
-    main_dir, kubernetes_dir, *python_versions = sys.argv[1:]
+    main_dir, kubernetes_dir = sys.argv[1:]
     with tempfile.TemporaryDirectory() as temp_dir:
-        build_libraries(Path(main_dir), Path(kubernetes_dir), python_versions, Path(temp_dir))
+        build_libraries(Path(main_dir), Path(kubernetes_dir), Path(temp_dir))
