@@ -17,8 +17,8 @@ from dnslb.net.messaging.transport import NO_API_KEY
 RESPONSE_S_MAX = 10.0
 REFUSED_PAGERS = frozenset(
     (
-        *("betterstack", "firehydrant", "flowtriq", "goalert", "ilert", "incidentio", "jira"),
-        *("opsgenie", "opsimate", "pagertree", "signl4", "spike", "splunk", "squadcast"),
+        *("amonit", "betterstack", "firehydrant", "flowtriq", "goalert", "ilert", "incidentio"),
+        *("jira", "opsgenie", "opsimate", "pagertree", "signl4", "spike", "splunk", "squadcast"),
         *("teampager", "xmatters"),
     )
 )

@@ -64,11 +64,11 @@ def test_every_plugin_that_mentions_incidents_is_handled_or_refused():
     pagers = {
         path.relative_to(directory).parts[0].removesuffix(".py")
         for path in directory.rglob("*.py")
-        if re.search(r"(?i)\b(incidents?|on-?call)\b", path.read_text())
+        if re.search(r"(?i)\b(incidents?|on-?call|open alert)\b", path.read_text())
     }
     assert pagers - REFUSED_PAGERS == {"pagerduty"}
     absent = [name for name in REFUSED_PAGERS if not (directory / f"{name}.py").exists()]
-    assert absent == (["teampager"] if apprise.__version__.startswith("2.4.") else [])
+    assert absent == []
 
 
 def test_service_is_named_without_any_part_of_the_secret():
