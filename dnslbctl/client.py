@@ -12,6 +12,8 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
+lazy import unicodedata
+lazy import urllib.parse
 
 from dnslb.api.codec import BODY_BYTES_MAX, Malformed, decode, encode
 from dnslb.api.version import (
@@ -567,8 +569,6 @@ def _to_ascii(host: str) -> str:
     The name is not validated, since an invalid one simply fails to resolve. Python's own IDNA codec
     is avoided because it turns ß into ss, which is a different domain.
     """
-    import unicodedata  # noqa: PLC0415 - few host names need it
-
     labels = unicodedata.normalize("NFKC", host).lower().split(".")
     return ".".join(
         label if label.isascii() else f"xn--{label.encode('punycode').decode('ascii')}"
@@ -584,8 +584,6 @@ def query(**fields: str | None) -> str:
 
 def quote(text: str) -> str:
     """Percent-encode everything except letters, digits and `-._~`."""
-    import urllib.parse  # noqa: PLC0415 - `status` and most other commands quote nothing
-
     return urllib.parse.quote(text, safe="", errors="surrogateescape")
 
 

@@ -17,6 +17,7 @@ from dnslbctl.client import Reply
 from dnslbctl.render.changes import summarize_address_diff
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 from dnslbctl.text.output import sanitize
+lazy from dnslbctl.usage.raft_usage import COMMANDS, HELP, canonical_name
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -135,8 +136,6 @@ def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Ma
 
 
 def _raft_candidates(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
-    from dnslbctl.usage.raft_usage import COMMANDS, HELP, canonical_name  # noqa: PLC0415 - rare
-
     if not arguments:
         return {name.replace("_", "-") if dashed else name: text for name, text in HELP.items()}
     command, *operands = arguments

@@ -7,6 +7,8 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
+lazy import trio
+
 from dnslb.advice.heartbeat import NO_HEARTBEAT_NOTE
 from dnslb.api.alert_kinds import Kind
 from dnslb.cli.framework.help_pages import NOTIFY_TEST_PAGE
@@ -15,6 +17,12 @@ from dnslb.config.config import Config
 from dnslb.config.syntax.errors import describe_value
 from dnslb.config.tables.receivers import Receiver
 from dnslb.errors import DnslbError
+lazy from dnslb.cli.framework.async_runner import run_async
+lazy from dnslb.daemon.notify.delivery import Sender, WebhookClient
+lazy from dnslb.incidents.labels import label_of
+lazy from dnslb.incidents.notification import Notification
+lazy from dnslb.model.state.notified_incidents import Incident
+lazy from dnslb.model.views.status import StatusAlert
 
 USAGE = NOTIFY_TEST_PAGE.usage
 
@@ -32,7 +40,6 @@ def run(argv: Sequence[str]) -> int:
         )
     for warning in notify_config.warnings:
         print(f"dnslb: warning: {warning}", file=sys.stderr)
-    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
     failures = []
     for receiver, reason in run_async(
@@ -61,7 +68,6 @@ def run(argv: Sequence[str]) -> int:
 
 
 async def _send_heartbeat(url: str) -> str | None:
-    from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - as above
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     failure = await WebhookClient(url).send("GET", wall_s())
@@ -72,8 +78,6 @@ async def _test_receivers(
     config: Config, receivers: Sequence[Receiver]
 ) -> dict[Receiver, str | None]:
     """Test all receivers at once, whatever their severity; return why each failed, if it did."""
-    import trio  # noqa: PLC0415 - as above
-
     reasons: dict[Receiver, str | None] = dict.fromkeys(receivers)
 
     async def test(receiver: Receiver) -> None:
@@ -87,11 +91,6 @@ async def _test_receivers(
 
 async def _send_test_alert(config: Config, receiver: Receiver) -> str | None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
-    from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415
-    from dnslb.incidents.labels import label_of  # noqa: PLC0415 - as above
-    from dnslb.incidents.notification import Notification  # noqa: PLC0415
-    from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
-    from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     assert config.notify is not None

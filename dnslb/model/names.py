@@ -15,6 +15,8 @@ import ipaddress
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 
+lazy import idna
+
 from dnslb.errors import InvalidValue
 from dnslb.model.sanitize_text import without_arguments
 
@@ -60,8 +62,6 @@ def _to_ascii(text: str) -> str:
 
     Like registries and browsers, this applies the UTS 46 mapping and then IDNA 2008.
     """
-    import idna  # noqa: PLC0415  # its tables take 13 MB, which few installations need
-
     try:
         mapped_text = idna.uts46_remap(text, std3_rules=False, transitional=False)
         labels = mapped_text.split(".")
@@ -72,8 +72,6 @@ def _to_ascii(text: str) -> str:
 
 
 def _to_a_label(label: str) -> str:
-    import idna  # noqa: PLC0415  # as above
-
     try:
         return idna.alabel(label).decode("ascii")
     except idna.InvalidCodepoint:

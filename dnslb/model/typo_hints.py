@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterable
+lazy import difflib
 
 POOLS_EXAMPLE = (
     'pools = [{ name = "a.example.org", weight = 3 }, { name = "b.example.org", weight = 1 }]'
@@ -73,8 +74,6 @@ def lookalike_hint(text: str) -> str:
 
 def closest_match(word: str, candidates: Iterable[str]) -> str | None:
     """Return the known word that ``word`` is probably a typo of, but never its opposite."""
-    import difflib  # noqa: PLC0415 - lazy: only errors need it
-
     word = word[:_WORD_LENGTH_MAX]
     matches = difflib.get_close_matches(word, list(candidates), n=1, cutoff=0.6)
     return matches[0] if matches and not are_opposites(word, matches[0]) else None

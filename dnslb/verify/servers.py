@@ -30,6 +30,7 @@ from dnslb.verify.dns_query import (
     parse_ns_hosts,
     to_serial,
 )
+lazy from dnslb.net.dns.resolver import SystemResolver
 
 SERVERS_MAX = 32
 LOOKUP_TIMEOUT_S = 10.0
@@ -304,9 +305,6 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
     """Look up a zone's NS hosts with the system resolver; the result is empty if there is no such
     zone.
     """
-    # Imported lazily: it accounts for 5% of the total import time and is rarely needed.
-    from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415
-
     try:
         with trio.fail_after(LOOKUP_TIMEOUT_S):
             return await SystemResolver().find_name_servers(zone)

@@ -7,7 +7,6 @@ import stat
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.codec import encode
 from dnslbctl import cli
@@ -26,9 +25,8 @@ from dnslbctl.text import output, streams
 from dnslbctl.text.local_time import read_local, to_local
 from dnslbctl.text.output import Terminal
 from dnslbctl.usage.raft_usage import MULTI_PREFIX
-
-if TYPE_CHECKING:
-    from dnslbctl.tls import Credentials
+lazy from dnslbctl.connection import socket_discovery as sockets
+lazy from dnslbctl.tls import Credentials
 
 READ_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
@@ -148,7 +146,6 @@ class CommandSession:
             return find_leader(members, timeout_s, credentials)
         if path := self.call.options.get("--socket") or os.environ.get("DNSLB_SOCKET"):
             return Client(path, self._timeout_s)
-        from dnslbctl.connection import socket_discovery as sockets  # noqa: PLC0415
 
         if self._found_sockets:
             return sockets.choose_instance(self._found_sockets, self._timeout_s)
@@ -181,8 +178,6 @@ class CommandSession:
             raise cli.UsageError(f"{option}: {error}", self.call.command) from error
         credentials = None
         if "--ca" in options:
-            from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
-
             credentials = Credentials(options["--ca"], options["--crt"], key := options["--key"])
             if self._should_warn and os.stat(key).st_mode & stat.S_IROTH:
                 warning = f"{key} is world-readable; fix it with chmod o-r"

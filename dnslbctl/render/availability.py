@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
+lazy import csv
+lazy import io
 
 from dnslb.api.text import endpoint_name
 from dnslbctl.text.display_terms import shared_addresses
@@ -116,9 +118,6 @@ def format_percentage(availability: float | None) -> str:
 
 def to_csv(rows: Sequence[messages.Availability | messages.ServerAvailability]) -> str:
     """Render availability rows as CSV with a header, leaving unknown values empty."""
-    import csv  # noqa: PLC0415 - only here
-    import io  # noqa: PLC0415 - only here
-
     buffer = io.StringIO()
     # A list does not fit into a cell, and only some rows may have a server name.
     columns = [*dict.fromkeys(key for row in rows for key in row if key != "recent_outages")]

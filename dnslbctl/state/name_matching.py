@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+lazy from difflib import SequenceMatcher
 
 from dnslb.api.text import and_more
 from dnslbctl.errors import Refused
@@ -41,7 +42,6 @@ def similar_names(text: str, names: Iterable[str]) -> list[str]:
 
     Trailing labels that both have in common are ignored, or all names of a zone would be similar.
     """
-    from difflib import SequenceMatcher  # noqa: PLC0415 - only after a typing mistake
 
     def is_similar(name: str) -> bool:
         labels = text.casefold().rstrip(".").split(".")

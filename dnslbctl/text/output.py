@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
+lazy from unicodedata import combining, east_asian_width
 
 from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS, and_more, plural
@@ -222,8 +223,6 @@ def display_width(text: str) -> int:
 
 @lru_cache(maxsize=1024)  # A table repeats the same few cells with symbols.
 def _non_ascii_width(text: str) -> int:
-    from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
-
     visible_chars = (c for c in text if c not in JOINERS)
     return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in visible_chars)
 

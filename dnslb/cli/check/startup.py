@@ -20,6 +20,14 @@ from dnslb.config.config import (
 from dnslb.config.syntax.flag_types import PATH, Flag
 from dnslb.discovery.kubernetes.source_url import K8S, K8S_FEATURE_NAME
 from dnslb.errors import ConfigError, DnslbError, Problem
+lazy from dnslb.cli.framework.async_runner import run_async
+lazy from dnslb.daemon.listeners.raft_tls import RaftTls
+lazy from dnslb.election.state_directory import check_usable
+lazy from dnslb.net.clock import Clock
+lazy from dnslb.net.kubernetes.session import require_package
+lazy from dnslb.net.listeners import resolve_group_id
+lazy from dnslb.net.tls import TlsFiles, server_context
+lazy from dnslb.sources.etcd.client import EtcdHttp
 
 LOOPBACK_IP = "127.0.0.1"
 
@@ -45,16 +53,12 @@ def _flag_for_error_file(error: DnslbError, config: Config) -> str | None:
 
 
 def _check_state_directory(config: Config) -> None:
-    from dnslb.election.state_directory import check_usable  # noqa: PLC0415 - lazy: start-up cost
-
     if config.election != "k8s":
         check_usable(config.state_dir)
 
 
 def _check_control_group(config: Config) -> None:
     if config.control_group is not None:
-        from dnslb.net.listeners import resolve_group_id  # noqa: PLC0415 - lazy: start-up cost
-
         resolve_group_id(config.control_group)
 
 
@@ -75,7 +79,6 @@ def _check_raft_host(config: Config) -> None:
 def _check_can_listen(host: str) -> None:
     if host == LOOPBACK_IP:
         return
-    from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - lazy: start-up cost
     from dnslb.net.listeners import open_tcp_listeners  # noqa: PLC0415 - lazy: start-up cost
 
     async def try_listen() -> None:
@@ -87,24 +90,17 @@ def _check_can_listen(host: str) -> None:
 
 def _check_healthd_tls_files(config: Config) -> None:
     if (healthd := config.healthd) is not None:
-        from dnslb.net.tls import TlsFiles, server_context  # noqa: PLC0415 - lazy: start-up cost
-
         server_context(TlsFiles(ca=healthd.ca, cert=healthd.crt, key=healthd.key))
 
 
 def _check_etcd_tls_files(config: Config) -> None:
     if (etcd := config.etcd) is not None:
-        from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up cost
-        from dnslb.sources.etcd.client import EtcdHttp  # noqa: PLC0415 - lazy: start-up cost
-
         tls_files = TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)
         EtcdHttp(etcd.urls, tls_files).load_certificates()
 
 
 def _check_raft_tls_files(config: Config) -> None:
     if config.raft is not None and config.raft.tls is not None and not config.dry_run:
-        from dnslb.daemon.listeners.raft_tls import RaftTls  # noqa: PLC0415 - lazy: start-up cost
-
         RaftTls(config.raft, config.instance_id).load_certificates()
 
 
@@ -119,8 +115,6 @@ def _kubernetes_discovery_problems(config: Config) -> Iterator[Problem]:
     """Yield an error if ``k8s://`` sources cannot work because their library is missing."""
     k8s_lbs = (lb for lb in config.lbs_and_templates if any(p.startswith(K8S) for p in lb.places))
     if (lb := next(k8s_lbs, None)) is not None:
-        from dnslb.net.kubernetes.session import require_package  # noqa: PLC0415 - lazy: start-up
-
         try:
             require_package(K8S_FEATURE_NAME)
         except ConfigError as error:
@@ -146,7 +140,6 @@ def _check_kubeconfig(config: Config) -> None:
 def _check_providers(config: Config) -> None:
     if config.provider_configs:
         from dnslb.daemon.factory import make_provider_bundle  # noqa: PLC0415 - lazy: start-up cost
-        from dnslb.net.clock import Clock  # noqa: PLC0415 - lazy: start-up cost
 
         for provider_config in config.provider_configs:
             make_provider_bundle(provider_config, Clock())

@@ -18,6 +18,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.net.error_causes import causes_of
+lazy from dnslb.net.http.client import HttpClient, HttpFailure
 
 REQUEST_TIMEOUT_S = 40.0
 
@@ -55,9 +56,6 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
     Raises `CommandRefused` with the daemon's message if it rejects the request, and `LocalError` if
     it does not respond.
     """
-    # Importing httpx takes a tenth of a second, and most runs of a command call no daemon.
-    from dnslb.net.http.client import HttpClient, HttpFailure  # noqa: PLC0415
-
     method, content = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
     try:
         async with aclosing(HttpClient(unix_socket=str(socket))) as client:

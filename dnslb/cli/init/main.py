@@ -71,6 +71,7 @@ from dnslb.config.tables.table_keys import REQUEST_PATH
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import is_dir
+lazy from dnslb.cli.zones import plan
 
 USAGE = INIT_PAGE.usage
 NAMES_MAX = 2000
@@ -324,8 +325,6 @@ def _run_plan(text: str, path: Path | None) -> int:
 
     ``path`` is the file that has the configuration, or None if it went to standard output.
     """
-    from dnslb.cli.zones import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
-
     _print_to_stderr("Running dnslb plan with this configuration:")
     with TemporaryDirectory(prefix="dnslb-init-") as directory, redirect_stdout(sys.stderr):
         temp_path = Path(directory) / "dnslb.toml"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+lazy import tomli_w
+
 from dnslb.errors import InvalidValue
 
 
@@ -12,8 +14,6 @@ def toml_value(value: object) -> str:
 
     Raises `InvalidValue` for text that is not valid UTF-8, as a file name may be.
     """
-    import tomli_w  # noqa: PLC0415 - lazy: the daemon needs it only for some error messages
-
     # tomli-w would spread these over several lines.
     if isinstance(value, list | tuple):
         return f"[{', '.join(map(toml_value, value))}]"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+lazy import ssl
 
 from dnslb.config.syntax.value_parsing import read_configured_file
 from dnslb.errors import InvalidValue
@@ -30,8 +31,6 @@ def read_client_certificate(cert: Path | None, key_path: Path | None) -> ClientC
 
 
 def _verify_key_pair(cert: Path, key_path: Path) -> None:
-    import ssl  # noqa: PLC0415 - imported lazily, because few configurations need it
-
     def refuse_to_prompt() -> str:
         raise InvalidValue(f"the key {str(key_path)!r} is encrypted; store it without a passphrase")
 

@@ -7,6 +7,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
+lazy import ssl
 
 from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, table_of
 from dnslb.config.syntax.value_parsing import (
@@ -121,8 +122,6 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
 
     Also returns a warning if a certificate is incomplete. Raises `InvalidValue`.
     """
-    import ssl  # noqa: PLC0415 - lazy: few need it
-
     content = read_configured_file(path, CA_BYTES_MAX, repr(str(path)))
     if len(content) > CA_BYTES_MAX:
         raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")

@@ -1,12 +1,13 @@
 """Selects the coordinator of the configured election mode."""
 
-# ruff: noqa: PLC0415 - lazy: a daemon loads only the components that it uses
-
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.net.clock import Clock
+lazy from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
+lazy from dnslb.daemon.coordinators.raft import RaftCoordinator
+lazy from dnslb.daemon.coordinators.singleton import SingletonCoordinator
 
 
 def make_coordinator(
@@ -17,13 +18,8 @@ def make_coordinator(
     Raises `LocalError` if the directory is unusable or locked by another process.
     """
     if config.election == "raft":
-        from dnslb.daemon.coordinators.raft import RaftCoordinator
-
         return RaftCoordinator(config, clock, counters, daemon)
     if config.election == "k8s":
-        from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
-
         return KubernetesCoordinator(config, clock, counters, daemon)
-    from dnslb.daemon.coordinators.singleton import SingletonCoordinator
 
     return SingletonCoordinator(config, clock, daemon)

@@ -25,6 +25,7 @@ from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Observable
+lazy from dnslb.daemon.notify.delivery import WebhookClient
 
 if TYPE_CHECKING:
     from dnslb.daemon.notify.delivery import DeliveryFailure
@@ -175,8 +176,6 @@ async def _make_send_fn(url: Secret) -> SendHeartbeatFn:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
     def build_send_fn() -> SendHeartbeatFn:
-        from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415
-
         return partial(WebhookClient(url.reveal()).send, "GET")
 
     return await trio.to_thread.run_sync(build_send_fn)

@@ -16,12 +16,16 @@ from dnslb.model.dns.records import ServerSerial
 from dnslb.net.clock import Clock
 from dnslb.ports import Verifier
 from dnslb.providers import features
+lazy from dnslb.verify.answer_history import AnswerHistory
+lazy from dnslb.verify.dns_query import DnsQueryClient
+lazy from dnslb.verify.periodic import DnsVerifier
+lazy from dnslb.verify.propagation import PropagationWatcher
+lazy from dnslb.verify.zone_copies import ZoneCopy
 
 if TYPE_CHECKING:
     from dnslb.providers.zonefile.reload_verification import QuerySerials
-    from dnslb.verify.dns_query import AnswerListener, DnsQueryClient
+    from dnslb.verify.dns_query import AnswerListener
     from dnslb.verify.servers import ServerFinder, ZoneServers
-    from dnslb.verify.zone_copies import ZoneCopy
 
 OtherCopies = Callable[[str], Sequence["ZoneCopy"]]
 """Returns the copies that other providers have of a zone."""
@@ -38,9 +42,6 @@ def make_verifier(
     """Create the verifier for the provider's name servers, or None if verification is off."""
     if not config.verify.enabled:
         return None
-    from dnslb.verify.answer_history import AnswerHistory
-    from dnslb.verify.periodic import DnsVerifier
-    from dnslb.verify.propagation import PropagationWatcher
 
     history = AnswerHistory(clock)
     client, finder = make_dns_clients(config, bundle, get_other_copies, history.record)
@@ -61,8 +62,6 @@ def make_verifier(
 
 def make_zone_copy(config: Config, bundle: ProviderBundle) -> ZoneCopy:
     """Create the object that tells a provider's name servers from those of other providers."""
-    from dnslb.verify.zone_copies import ZoneCopy
-
     _, finder = make_dns_clients(config, bundle)
     own_host_pattern = config.section.own_host_pattern if config.section else ""
     return ZoneCopy(config.provider_name, finder, own_host_pattern)
@@ -75,7 +74,6 @@ def make_dns_clients(
     on_answer: AnswerListener = lambda server, question, answer: None,
 ) -> tuple[DnsQueryClient, ServerFinder]:
     """Create the DNS query client and the name server finder for a provider."""
-    from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.servers import ServerFinder, resolve_addresses
 
     provider = bundle.raw_provider
@@ -116,7 +114,6 @@ def make_dns_clients(
 def make_serial_query(servers: tuple[tuple[str, int], ...]) -> QuerySerials | None:
     if not servers:
         return None
-    from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.servers import ServerFinder, ZoneSerialQuerier
 
     client = DnsQueryClient()

@@ -15,6 +15,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.system.file_io_timeouts import BackgroundCall
+lazy from dnslb.discovery.file_sd import declarations
 
 if TYPE_CHECKING:
     from dnslb.discovery.file_sd.declarations import DeclarationParser
@@ -50,8 +51,6 @@ class NameParser:
         self._parser: DeclarationParser | None = None
 
     def __call__(self, path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
-        from dnslb.discovery.file_sd import declarations  # noqa: PLC0415 - YAML takes 1 MB
-
         self._parser = self._parser or declarations.DeclarationParser()
         return self._parser.parse(path, text, warn)
 

@@ -39,6 +39,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
+lazy from dnslb.net.dns.resolver import SystemResolver
 
 _STEPS_PER_TURN = 100
 """How many hosts are admitted before other tasks may run: about 3 ms of work."""
@@ -355,6 +356,4 @@ async def read_names_once(
 
 def make_resolver() -> Resolver:
     """Create the resolver for endpoints that are configured by host name."""
-    from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415 - lazy: start-up cost
-
     return SystemResolver()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
+lazy from statistics import median
 
 from dnslb.model.votes.health import VerdictState
 
@@ -92,7 +93,6 @@ class AvailabilityStats:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
         if not self.withdrawals_s:
             return None
-        from statistics import median  # noqa: PLC0415 - it takes 0.5 MB, and is rarely needed
 
         return median(self.withdrawals_s)
 

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+lazy import yaml
+
 from dnslb.errors import ConfigError
 from dnslb.net.system.file_io_timeouts import read_file
 
@@ -44,8 +46,6 @@ class KubeContext(NamedTuple):
 
 def read_kubeconfig(path: Path) -> Mapping[str, object]:
     """Return a kubeconfig without its empty fields. Blocks; raises `OSError` or `ConfigError`."""
-    import yaml  # noqa: PLC0415 - lazy: seldom needed
-
     content = read_file(path, KUBECONFIG_BYTES_MAX)
     if len(content) > KUBECONFIG_BYTES_MAX:
         raise ConfigError(f"it is larger than {KUBECONFIG_BYTES_MAX >> 20} MiB")

@@ -11,6 +11,9 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Literal, NamedTuple, NoReturn
 
+lazy import dns.exception
+lazy import dns.rdata
+
 from dnslb.errors import InvalidValue, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import to_address
@@ -688,9 +691,6 @@ def _unescape(match: re.Match[str]) -> str:
 def _canonical_rdata(rtype: str, tokens: list[str]) -> str:
     """Return the canonical form of a record's data; raise `InvalidValue` or `ValueError`."""
     if tokens[:1] == ["\\#"]:
-        import dns.exception  # noqa: PLC0415 - lazy: hardly any file needs it
-        import dns.rdata  # noqa: PLC0415
-
         try:
             text = dns.rdata.from_text("IN", rtype, " ".join(tokens)).to_text()
         except dns.exception.DNSException as error:
