@@ -12,6 +12,7 @@ from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 
 import pytest
+from packaging.tags import parse_tag, sys_tags
 
 from tests.isolation import MACHINE_ENVIRON
 from tests.programs import require_program
@@ -90,8 +91,8 @@ def _are_pinned_versions(packages: list[Distribution]) -> bool:
 
 def _build_wheel(package: Distribution, directory: Path) -> None:
     """Rebuild a wheel. That of `kubernetes` is empty, and has no dependencies."""
-    # Some are for Python 2, too, which comes first.
-    *_, tag = re.findall("(?m)^Tag: (.*)$", package.read_text("WHEEL") or "Tag: py3-none-any")
+    tags = re.findall("(?m)^Tag: (.*)$", package.read_text("WHEEL") or "Tag: py3-none-any")
+    tag = next(tag for tag in sys_tags() if any(tag in parse_tag(text) for text in tags))
     metadata = package.read_text("METADATA") or package.read_text("PKG-INFO") or ""
     files = [Path(str(file)) for file in package.files or () if "-info/" not in str(file)]
     if package.name == "kubernetes":
