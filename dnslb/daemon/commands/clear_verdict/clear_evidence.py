@@ -213,7 +213,9 @@ class ClearEvidence:
         async def use_other_results() -> None:
             nonlocal sample
             sizes = Counter(target.address for target in sample)
-            await trio.sleep(self._limit_s / 2)
+            # The refresh before the first sample may already have used up that time.
+            elapsed_s = self._clock.now().mono - self.since_mono
+            await trio.sleep(max(self._limit_s / 2 - elapsed_s, 0.0))
             while True:
                 checked = [t for t in candidates if self._has_passed(t) or not self._is_up(t)]
                 if sizes <= Counter(target.address for target in checked):

@@ -304,8 +304,15 @@ async def test_clear_without_wait_returns_within_ten_seconds(
         assert reply.sentences == ("cleared",)
 
 
+@pytest.mark.parametrize(
+    ("timeout_s", "wait", "waited_s"), [(60.0, True, 24.0), (8.0, True, 4.0), (30.0, False, 4.0)]
+)
 async def test_other_passes_replace_a_sample_that_never_gets_its_turn(
-    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    timeout_s: float,
+    wait: bool,
+    waited_s: float,
 ) -> None:
     async def check_other_names(monitors: Sequence[Monitor], since_mono: float) -> None:
         server.prober.force_recheck([PORT, *server.pages[1::3]])
@@ -313,5 +320,7 @@ async def test_other_passes_replace_a_sample_that_never_gets_its_turn(
 
     async with drained_server(60) as server:
         monkeypatch.setattr(server, "_check", check_other_names)
-        assert (await server.clear(60.0)).ok
-    assert 24 < server.waited_s < 30
+        reply = await server.clear(timeout_s, wait=wait)
+    assert reply.ok
+    assert "did not finish" not in " ".join(reply.sentences)
+    assert server.waited_s == pytest.approx(waited_s, abs=1)
