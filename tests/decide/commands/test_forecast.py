@@ -23,7 +23,7 @@ NAMES = [f"{label}.example.org" for label in "abc"]
 ADDRESSES = [f"192.0.2.{octet}" for octet in range(1, 6)]
 SITES = ["ams", "fra"]
 STEPS_PER_SEED = 12
-PAST_BUG_SEEDS = (48, 103, 110, 213, 272, 275, 298)
+PAST_BUG_SEEDS = (48, 94, 103, 110, 213, 272, 275, 298)
 
 
 def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
@@ -162,7 +162,8 @@ def check_one_forecast(state: RandomRun) -> None:
                 assert sentence.startswith(outcome.risk)
             result = run(each_sim, command, insist=bool(outcome.risk))
             assert result == (not outcome.is_refused, outcome.sentence)
-        assert outcome.replacement == "".join(outcome.sentence.partition("this replaces")[1:])
+        clauses = re.sub(r"; [^;]+ no other server, and will be down .*", "", outcome.sentence)
+        assert outcome.replacement == "".join(clauses.partition("this replaces")[1:])
     expected = {**before, **{outcome.name: outcome.after for outcome in forecast.names}}
     assert {name: frozenset(sim.dns(name)) for name in NAMES} == expected, commands
     withdrawn = [address for name in NAMES for address in before[name] - set(sim.dns(name))]
