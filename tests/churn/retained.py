@@ -36,6 +36,7 @@ _DEQUE_LENGTH_MAX = 1000
 """A deque with a limit up to this is bounded, and is not counted."""
 _SMALL_LIMITS = {
     "dnslb.control.history.load_recent_changes.RECENT_CHANGES_MAX": 20,
+    "dnslb.daemon.alert_log.throttle.FLAP_WINDOW_S": 120.0,
     "dnslb.daemon.observe.event_log.EventLog.__init__.__defaults__": (50,),
     "dnslb.decide.status.balancer_views._DECISIONS_KEPT_MAX": 4,
     "dnslb.decide.status.change_history.FINISHED_CHANGES_MAX": 20,
