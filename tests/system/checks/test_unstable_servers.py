@@ -105,6 +105,7 @@ def ordinary_day(site):
         server.error_share = 0.02
     for _ in range(2):
         restart(site, site.servers[0], down_s=30)
+        time.sleep(5)  # A whole minute with only one server left would get a warning.
     for server in site.servers:
         restart(site, server, down_s=5)
     time.sleep(max(QUIET_S, ends_at - time.monotonic()))

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from dnslb.election.kubernetes.configmap_codec import JSON_KEY
+from dnslb.election.state_codec import FORMAT_VERSION
 from tests.system.kubernetes.harness import LEASE_DURATION_S, Fleet
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup
@@ -163,7 +164,7 @@ def corrupt_state(deployment: ReplicaDeployment) -> None:
     deployment.wait_for_addresses(IP_B)
     (follower,) = fleet.replicas_by_name.keys() - {deployment.lease_holder}
     fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
-    assert json.loads(admin.get(CONFIG_MAP_KIND)["data"][JSON_KEY])["format"] == 1
+    assert json.loads(admin.get(CONFIG_MAP_KIND)["data"][JSON_KEY])["format"] == FORMAT_VERSION
 
 
 def test_start_without_api_server_raises_an_alert_and_stops_cleanly(

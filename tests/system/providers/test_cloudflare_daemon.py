@@ -150,9 +150,10 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     assert (
         cloudflare_api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_fields_by_content[IP_A]
     )
+    ttl = 1 if is_proxied else 60  # "Auto" counts as 300 s, which the adoption has lowered.
     assert cloudflare_api.fields_at(WWW, "ttl", "proxied") == {
-        IP_A: (1, is_proxied),
-        IP_B: (1, is_proxied),
+        IP_A: (ttl, is_proxied),
+        IP_B: (ttl, is_proxied),
     }
     assert all(
         IP_A in {record["content"] for record in snapshot.values()}
