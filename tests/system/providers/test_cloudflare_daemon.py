@@ -133,7 +133,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     daemon_harness.configure()
     start_and_adopt(daemon_harness)
     daemon_harness.endpoints[1].down()
-    daemon_harness.wait(lambda: "event=applied" in daemon_harness.log)
+    daemon_harness.wait(lambda: "withdrew" in daemon_harness.log)
     assert daemon_harness.stop() == 0
     old_fields_by_content, cloudflare_api.snapshots = (
         cloudflare_api.fields_at(WWW, "id", *PRESERVED_FIELDS),
