@@ -2,9 +2,10 @@
 
 A website check that is due stays idle until it has a turn. The turns go to, in this order:
 
-1. a check that confirms a result or decides on a rejection, or that the startup gate waits for;
+1. a check that confirms a result, or that the startup gate waits for;
 2. the sample, which is a `Sample`'s own choice or else a regular or first check. It alternates with
-   the checks that a failure elsewhere has prompted, so that neither can starve the other;
+   the checks that a failure elsewhere has prompted, so that neither can starve the other. While
+   most websites are rejected, those whose next rejection will count take the sample's turns;
 3. all other work, which waits in one first-in, first-out queue. That alternates with the samples'
    backlogs, so that a retry does not wait for thousands of first checks.
 
