@@ -13,6 +13,7 @@ import dns.message
 import dns.query
 import pytest
 
+from dnslb.api.codec import from_time
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
@@ -61,7 +62,8 @@ def address_changes(daemon_harness: DaemonHarness) -> list[Any]:
 def last_change(daemon_harness: DaemonHarness) -> Any:
     """The newest change; one without a state while there is none."""
     placeholder = {"state": None, "after": None}
-    return max(address_changes(daemon_harness), key=lambda c: c["created_at"], default=placeholder)
+    changes = address_changes(daemon_harness)
+    return max(changes, key=lambda change: from_time(change["created_at"]), default=placeholder)
 
 
 def alert_kinds(daemon_harness: DaemonHarness) -> list[str]:
@@ -94,7 +96,8 @@ def test_withdrawal_is_marked_published_once_the_server_serves_it(
     daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "published")
     assert served_octets(server) == {"1"}
     change = last_change(daemon_harness)
-    assert change["created_at"] <= change["applied_at"] <= change["published_at"]
+    times = [from_time(change[field]) for field in ("created_at", "applied_at", "published_at")]
+    assert times == sorted(times)
     daemon_harness.wait(lambda: "degraded" in alert_kinds(daemon_harness))
 
 
