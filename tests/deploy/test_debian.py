@@ -21,7 +21,7 @@ from tests.deploy.debian import (
     build_package,
 )
 from tests.deploy.guides import section_commands
-from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
+from tests.deploy.hosts import PYTHON_DIR, SystemdHost, read_command_blocks, wait_for
 from tests.deploy.manual import assert_manual_is_installed
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -174,6 +174,14 @@ def test_package_is_refused_without_a_python_that_the_service_can_run(
         single_host.install(deb_file)
     single_host.run(f"cp /bin/false ~/python && ln -s ~/python {link}")
     with pytest.raises(AssertionError, match="leads into a home directory"):
+        single_host.install(deb_file)
+    working_python = PYTHON_DIR / "bin/python3.15"
+    single_host.run(f"ln -sf {working_python} ~/python")
+    with pytest.raises(AssertionError, match="leads into a home directory"):
+        single_host.install(deb_file)
+    single_host.run(f"mkdir -m 700 /opt/private && ln -s {working_python} /opt/private/python")
+    single_host.run(f"ln -sf /opt/private/python {link}")
+    with pytest.raises(AssertionError, match="only root can run"):
         single_host.install(deb_file)
     single_host.run(f"ln -sf /bin/false {link}")
     with pytest.raises(AssertionError, match="cannot import sqlite3 and ssl"):
