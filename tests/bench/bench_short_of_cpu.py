@@ -48,10 +48,11 @@ class ManyNames(Dnslb):
     transfer_acl = 'key "dnslb-key"'
 
     def _lb_table(self, site: Site) -> str:
+        # Without an interval, the names would share one request a second for each server.
         lines = ["[lb]"]
         for name in NAMES:
             urls = (f'"http://{address}:{self.workload.port}/{name}"' for address in site.addresses)
-            lines.append(f'"{name}" = [{", ".join(urls)}]')
+            lines.append(f'"{name}" = {{ interval = 1, endpoints = [{", ".join(urls)}] }}')
         return "\n".join(lines)
 
 
