@@ -202,10 +202,8 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     message = f"{old_leader} (this member) is no longer the leader"
     deployment.wait(lambda: message in deployment.cluster.ctl(old_leader, "events").stdout)
     deployment.wait(lambda: NO_LEADER_ALERT in deployment.alert_kinds(old_leader))
-    assert (
-        f"error alert firing: {old_leader} cannot find a leader"
-        in deployment.cluster[old_leader].log
-    )
+    log_line = f"error alert firing: {old_leader} cannot find a leader"
+    deployment.wait(lambda: log_line in deployment.cluster[old_leader].log)
     assert deployment.update_senders()[write_count:]
     assert old_leader not in deployment.update_senders()[write_count:]
     deployment.network.heal(*routes)
