@@ -11,7 +11,7 @@ import dns.name
 import dns.rdatatype
 import dns.zone
 import pytest
-from hypothesis import event, given, settings, strategies as st
+from hypothesis import event, example, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
@@ -64,7 +64,11 @@ ZoneRecords = dict[tuple[str, str], tuple[int, frozenset[str]]]
 
 def parse_with_dnspython(text: str) -> ZoneRecords:
     """Return the zone as dnspython parses it, ignoring the SOA serial."""
-    zone = dns.zone.from_text(text.replace("\r\n", "\n"), ZONE, relativize=False)
+    # Without $TTL, named lets a record inherit the last stated TTL only if the SOA record has one.
+    # Otherwise it uses the SOA minimum throughout.
+    has_soa_ttl = re.search(r"(?m)^@ \d+ IN SOA", text) is not None
+    text = text.replace("\r\n", "\n")
+    zone = dns.zone.from_text(text, ZONE, relativize=False, rfc2308_ttl=has_soa_ttl)
     records_by_key: ZoneRecords = {}
     for name, rdataset in zone.iterate_rdatasets():
         rtype = dns.rdatatype.to_text(rdataset.rdtype)
@@ -123,6 +127,10 @@ def apply_and_verify(text: str, desired_by_key: dict[RRsetKey, RRset | None]) ->
 
 
 @given(zone_texts(), st.lists(desired_states(), min_size=1, max_size=4))
+@example(
+    "@ SOA ns1 x ( 1 ; serial\n 3600 900 1w 300 )\n NS ns1\nwww 60 A 192.0.2.1\nwww AAAA ::2\n",
+    [{RRsetKey(f"www.{ZONE}", "A"): None}],
+)
 def test_only_what_the_plan_names_changes(
     text: str, steps: list[dict[RRsetKey, RRset | None]]
 ) -> None:
@@ -176,8 +184,6 @@ def parse_with_dnslb(text: str) -> ZoneRecords:
 
 @given(zone_texts())
 def test_our_names_are_read_as_dnspython_reads_them(text: str) -> None:
-    # Without $TTL dnspython takes the SOA minimum even where the SOA record states a TTL.
-    text = text if "$ttl" in text.lower() else f"$TTL 900\n{text}"
     expected_by_key = {
         key: ttl_and_values
         for key, ttl_and_values in parse_with_dnspython(text).items()
