@@ -6,10 +6,11 @@ so every member, and a new process, arrives at the same choice.
 
 A primary that has lost is *superseded*: it lacks its successor's writes, so it stays out of DNS
 even if that one fails. This ends when it is seen as a replica, reports a new promotion, or is
-forced up. It also ends when the successor has become its replica without a restart: someone has
-then undone the promotion, and discarded those writes. A successor that restarts as its replica may
-only have an outdated configuration file. The leader stores the superseded addresses, and each
-evaluation starts from those.
+forced up. It also ends when no server can still have those writes, because all others have
+synchronized from it. If some have not, it is enough that the successor has done so without a
+restart: someone has then undone the promotion, whereas a restart may only have read an outdated
+configuration file. The leader stores the superseded addresses, and each evaluation starts from
+those.
 
 Each passing check reports the server's ``run_id``, and the replication offset at which that process
 was promoted. Without a promotion, the published primaries stay, or else the first is chosen. No
@@ -24,8 +25,9 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
+from dnslb.api.server_names import group_by_server
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.candidates import AddressStates
@@ -73,9 +75,19 @@ class PrimaryChooser:
         candidates = states.candidates
         checked = {endpoint.address for endpoint in health.lb.endpoints if endpoint.monitor.role}
         checked.difference_update(states.followers)
-        self._load_superseded(context, replicas.values(), released=replicas.keys() | forced)
-        if not missing_sources(health.lb):
-            self.superseded = {a: row for a, row in self.superseded.items() if a in checked}
+        self.superseded = {
+            row.address: row
+            for row in context.superseded_primaries
+            if row.address not in replicas and row.address not in forced
+            if not self._has_regained_role(row, replicas.values())
+        }
+        if self.superseded and not missing_sources(health.lb):
+            servers = group_by_server(checked, health.lb.server_by_address).values()
+            self.superseded = {
+                address: row
+                for address, row in self.superseded.items()
+                if address in checked and not self._is_followed_by_all(address, servers, replicas)
+            }
 
         serving = [c for c in candidates if c.is_serving and c.address in checked]
         claimants = [c for c in serving if self._run_id(c.address)]
@@ -136,19 +148,6 @@ class PrimaryChooser:
         self._failed = failed - reporting
         return replicas
 
-    def _load_superseded(
-        self,
-        context: EvaluationContext,
-        replicas: Collection[ReplicaIdentity | None],
-        released: Collection[str],
-    ) -> None:
-        """Read the stored superseded primaries, without those that have regained their role."""
-        self.superseded = {
-            row.address: row
-            for row in context.superseded_primaries
-            if row.address not in released and not self._has_regained_role(row, replicas)
-        }
-
     def _has_regained_role(
         self, row: SupersededPrimary, replicas: Collection[ReplicaIdentity | None]
     ) -> bool:
@@ -160,6 +159,24 @@ class PrimaryChooser:
         if is_new and claim.promotion_offset != NOT_PROMOTED:
             return True
         return ReplicaIdentity(row.successor_run_id, claim.replication_id) in replicas
+
+    def _is_followed_by_all(
+        self,
+        address: str,
+        servers: Collection[Sequence[str]],
+        replicas: Mapping[str, ReplicaIdentity | None],
+    ) -> bool:
+        """Return whether an address is a primary from which all other servers have synchronized.
+
+        ``servers`` has the addresses of each server. There must be another one, because a discovery
+        source may omit the successor while it is down.
+        """
+        if not (run_id := self._run_id(address)):
+            return False
+        replication_id = self._claims[address].replication_id
+        synchronized = {a for a, r in replicas.items() if r and r.replication_id == replication_id}
+        others = [server for server in servers if run_id not in map(self._run_id, server)]
+        return bool(others) and all(synchronized.intersection(server) for server in others)
 
     def _supersede(
         self,

@@ -15,19 +15,24 @@ from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, Replica
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, published
 
-A, B, B6 = "192.0.2.1", "192.0.2.2", "2001:db8::2"
+A, A6, B, B6 = "192.0.2.1", "2001:db8::1", "192.0.2.2", "2001:db8::2"
 REPLICA = Reason("wrong-role", "replica, not a primary")
 STALLED = Reason("timeout")
 Role = PrimaryClaim | Reason | str
 """A primary's claim, the reason of a failure, or a vote without any reason."""
 
 
-def new_sim(priorities: Mapping[str, int] = {A: 0, B: 0}, **policy) -> ControllerSim:
+def new_sim(
+    priorities: Mapping[str, int] = {A: 0, B: 0},
+    server_names: tuple[tuple[str, str], ...] = (),
+    **policy,
+) -> ControllerSim:
     endpoints = (
         Endpoint(Monitor("tcp", address, 6379, service="redis", role="primary"), address, priority)
         for address, priority in priorities.items()
     )
-    lb = replace(make_balancer(NAME, *endpoints, enough=1, **policy), role="primary")
+    lb = make_balancer(NAME, *endpoints, enough=1, **policy)
+    lb = replace(lb, role="primary", server_names=server_names)
     return ControllerSim(settings(lb)).start()
 
 
@@ -224,12 +229,12 @@ def test_superseded_primary_returns_after_its_own_promotion(steps: list[Role]) -
     [
         (ReplicaIdentity("b", "data_of_a").to_reason(), A),
         (ReplicaIdentity("b", "other_data").to_reason(), B),
-        (ReplicaIdentity("restarted", "data_of_a").to_reason(), B),
+        (ReplicaIdentity("restarted", "data_of_a").to_reason(), A),
         (REPLICA, B),
     ],
     ids=["promotion undone", "replica of another server", "restarted", "INFO is refused"],
 )
-def test_superseded_primary_returns_once_its_running_successor_replicates_from_it(
+def test_superseded_primary_returns_once_its_successor_replicates_from_it(
     successor: Reason, expected: str, should_restart: bool
 ) -> None:
     sim = new_sim()
@@ -243,6 +248,54 @@ def test_superseded_primary_returns_once_its_running_successor_replicates_from_i
     report(sim, {A: original, B: successor}, 30)
     assert published(sim) == (expected,)
     assert ("all-down" in critical_kinds(sim)) == (expected == B)
+
+
+def replica_of_a(run_id: str) -> Reason:
+    return ReplicaIdentity(run_id, "data_of_a").to_reason()
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+@pytest.mark.parametrize(
+    "undecided",
+    [STALLED, "unknown", REPLICA, ReplicaIdentity("c", "data_of_b").to_reason()],
+    ids=["down", "unknown", "INFO is refused", "has the successor's writes"],
+)
+def test_superseded_primary_returns_once_all_other_servers_have_synchronized_from_it(
+    undecided: Role, should_restart: bool
+) -> None:
+    third = "192.0.2.3"
+    sim = new_sim({A: 0, B: 0, third: 0})
+    roles = {A: PrimaryClaim("a", NOT_PROMOTED, "data_of_a"), third: replica_of_a("c")}
+    for detached in (replica_of_a("b"), PrimaryClaim("b", 900, "data_of_b")):
+        report(sim, {**roles, B: detached}, 10)
+    for restarting in (STALLED, replica_of_a("restarted")):
+        report(sim, {**roles, B: restarting, third: undecided}, 30)
+    assert published(sim) == (B,)
+    if should_restart:
+        sim = restart(sim)
+    report(sim, {**roles, B: replica_of_a("restarted")}, 15)
+    assert (published(sim), critical_kinds(sim)) == ((A,), set())
+    report(sim, {**roles, B: STALLED}, 30)
+    assert (published(sim), critical_kinds(sim)) == ((A,), set())
+
+
+def test_undone_promotion_counts_while_another_server_is_down() -> None:
+    third = "192.0.2.3"
+    sim = new_sim({A: 0, B: 0, third: 0})
+    roles = {A: PrimaryClaim("a", NOT_PROMOTED, "data_of_a"), third: STALLED}
+    for role in (replica_of_a("b"), PrimaryClaim("b", 900, "data_of_b"), replica_of_a("b")):
+        report(sim, {**roles, B: role}, 15)
+    assert published(sim) == (A,)
+
+
+def test_one_address_shows_that_a_named_server_has_synchronized() -> None:
+    sim = new_sim({A: 0, A6: 0, B: 0, B6: 0}, server_names=((B, "db2"), (B6, "db2")))
+    original = PrimaryClaim("a", NOT_PROMOTED, "data_of_a")
+    roles = {A: original, A6: original, B6: STALLED}
+    report(sim, {**roles, B: PrimaryClaim("b", 900, "data_of_b")}, 30)
+    assert published(sim) == (B,)
+    report(sim, {**roles, B: replica_of_a("restarted")}, 15)
+    assert published(sim) == (A, A6)
 
 
 def test_only_the_latest_successor_can_hand_the_role_back() -> None:

@@ -214,6 +214,38 @@ async def test_only_a_promotion_of_the_running_redis_process_counts() -> None:
         assert restarted_claim.promotion_offset == NOT_PROMOTED
 
 
+async def test_detached_replica_has_its_primarys_replication_id_only_once_it_has_rejoined() -> None:
+    async def replication_id_of(server: ServiceServer, text: str) -> str:
+        monitor = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
+        reason = (await wait_message(replace(monitor, role="primary"), text)).reason
+        identity = PrimaryClaim.from_reason(reason) or ReplicaIdentity.from_reason(reason)
+        assert identity is not None
+        return identity.replication_id
+
+    with running_server("redis") as primary, running_server("redis") as replica:
+        monitor = Monitor("tcp", "127.0.0.1", replica.port, timeout_s=9, service="redis")
+        await replication_id_of(primary, "Redis primary")
+        await replication_id_of(replica, "Redis primary")
+        await run_redis_cli(primary, "config", "set", "repl-diskless-sync-delay", "0")
+        await run_redis_cli(replica, "replicaof", "127.0.0.1", str(primary.port))
+        await wait_message(replace(monitor, role="replica"), "success")
+        original_id = await replication_id_of(primary, "Redis primary")
+
+        await run_redis_cli(replica, "replicaof", "no", "one")
+        await run_redis_cli(replica, "set", "key", "only here")
+        await run_redis_cli(replica, "save")
+        replica.stop()
+        replica.start()
+        await replication_id_of(replica, "Redis primary")
+        primary.freeze()
+        await run_redis_cli(replica, "replicaof", "127.0.0.1", str(primary.port))
+        assert await replication_id_of(replica, "not a primary") != original_id
+
+        primary.send_signal(signal.SIGCONT)
+        await wait_message(replace(monitor, role="replica"), "success")
+        assert await replication_id_of(replica, "not a primary") == original_id
+
+
 async def test_pooler_that_reports_a_failed_database_is_down() -> None:
     with running_server("pgbouncer") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="postgres")
