@@ -35,8 +35,6 @@
 Exceptions from libraries are translated once, where they arise, and chained as the cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -3,18 +3,21 @@
 Parses the arguments, runs the command, and turns any failure into one error message and an exit
 code: 0 success, 1 refused or failed, 2 usage error, 3 daemon unreachable, 4 no leader within the
 timeout, 5 the command succeeded but its output could not be written.
-"""
 
-from __future__ import annotations
+The imports are lazy, so that a Ctrl-C during them is caught too, and help loads little.
+"""
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from dnslbctl.text import streams
-
-if TYPE_CHECKING:
-    from dnslbctl.cli import Invocation
+lazy from dnslbctl import __version__, cli, help_text
+lazy from dnslbctl.cli import Invocation
+lazy from dnslbctl.client import Failed
+lazy from dnslbctl.command import commands
+lazy from dnslbctl.connection.session import CommandSession
+lazy from dnslbctl.raft import admin
+lazy from dnslbctl.text import output
 
 EXIT_OUTPUT_LOST = 5
 EXIT_INTERRUPTED = 130
@@ -49,8 +52,6 @@ def _run_guarded(run: Callable[[list[str]], int], argv: list[str]) -> int:
 
 
 def _run_dnslbctl(argv: list[str]) -> int:
-    from dnslbctl import cli  # noqa: PLC0415 - a ^C during these imports is caught, too
-
     try:
         return _dispatch(cli.parse_args(argv))
     except cli.UsageError as error:
@@ -62,23 +63,13 @@ def _run_dnslbctl(argv: list[str]) -> int:
 
 def _dispatch(cmdline: Invocation) -> int:
     """Run a parsed command line, print any `Failed` error, and return the exit code."""
-    from dnslbctl import cli  # noqa: PLC0415 - as above
-
     if cmdline.has("--version"):
-        from dnslbctl import __version__  # noqa: PLC0415 - as above
-
         print(f"dnslbctl {__version__}")
         return 0
     if cmdline.has("--help"):
-        from dnslbctl import help_text  # noqa: PLC0415 - as above
-
         spec = cli.find_command(cmdline.command)
         print(help_text.command_help(spec) if spec else help_text.main_help())
         return 0
-    from dnslbctl.client import Failed  # noqa: PLC0415
-    from dnslbctl.command import commands  # noqa: PLC0415 - help and usage need neither
-    from dnslbctl.connection.session import CommandSession  # noqa: PLC0415
-    from dnslbctl.text import output  # noqa: PLC0415 - help and usage need neither
 
     if cmdline.has("--lb") and not cli.uses_lb(cmdline.command, cmdline.options):
         sys.stderr.write(f"dnslbctl: warning: {cmdline.command or 'console'} ignores --lb\n")
@@ -98,9 +89,8 @@ def raftadmin(argv: Sequence[str] | None = None) -> int:
 
 
 def _run_raftadmin(argv: list[str]) -> int:
-    from dnslbctl.raft.admin import run  # noqa: PLC0415 - as above
-
-    return run(argv)
+    """Refer to `admin` only here, so that `_run_guarded` covers its import."""
+    return admin.run(argv)
 
 
 if __name__ == "__main__":

@@ -5,13 +5,11 @@ twice. HTTP/1.0 is implemented here because importing http.client would double t
 time. This module is public: scripts may import it.
 """
 
-from __future__ import annotations
-
 import io
 import socket
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import Any, BinaryIO
 lazy import unicodedata
 lazy import urllib.parse
 
@@ -36,9 +34,7 @@ from dnslbctl.errors import (
     Unfinished as Unfinished,
     Unreached as Unreached,
 )
-
-if TYPE_CHECKING:
-    from dnslbctl.tls import Credentials
+lazy from dnslbctl.tls import Credentials
 
 HEAD_LINES_MAX = 64
 LINE_BYTES_MAX = 1024 * 1024

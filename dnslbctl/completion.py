@@ -4,11 +4,8 @@ Commands and options come from the table in `cli`; names and endpoints come from
 the typed command line would connect to.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.server_names import group_by_server
 from dnslb.api.shell_completion import FILES, SHELLS
@@ -17,12 +14,10 @@ from dnslbctl.client import Reply
 from dnslbctl.render.changes import summarize_address_diff
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 from dnslbctl.text.output import sanitize
+lazy from dnslb.api import messages
 lazy from dnslbctl.usage.raft_usage import COMMANDS, HELP, canonical_name
 
-if TYPE_CHECKING:
-    from dnslb.api import messages
-
-Get = Callable[[str], Reply]
+type Get = Callable[[str], Reply]
 
 LINE_MODE = "line"
 WORDS_MODE = "words"

@@ -1,7 +1,5 @@
 """Exceptions raised by requests to the daemon; `dnslbctl.client` re-exports them."""
 
-from __future__ import annotations
-
 
 class Failed(Exception):
     """The base class of dnslbctl's errors.

@@ -1,7 +1,5 @@
 """The text of `dnslbctl --help` and `dnslbctl COMMAND --help`, built from `cli`. No I/O."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Shows the status page while the console loads, which takes much longer than one request."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -4,8 +4,6 @@ Imported only when certificates are given, because importing ssl adds a fifth to
 `dnslbctl status`.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 

@@ -1,7 +1,5 @@
 """Fails any test in which an alert's text has a Python repr or a misspelt command."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

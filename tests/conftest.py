@@ -4,8 +4,6 @@ Fixtures of one package belong in the conftest.py beside its tests. The Kubernet
 here because several directories share it.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import signal

@@ -1,7 +1,5 @@
 """A pytest plugin that keeps the default run short, and runs named files and directories whole."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

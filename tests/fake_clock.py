@@ -1,7 +1,5 @@
 """A clock that tests can step and suspend."""
 
-from __future__ import annotations
-
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock, mono_s
 

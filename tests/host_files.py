@@ -1,7 +1,5 @@
 """Hides the machine's own processes, name servers and dnslb installation from dnslb's code."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs pytest on a small project, to test the suite's own plugins."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ It replaces the environment variables, and with them the proxies, locale, time z
 and trusted CAs. It also sets the umask, blocks the resolver, and applies `tests.host_files`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

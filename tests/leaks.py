@@ -4,8 +4,6 @@ Earlier tests of the same process leave garbage and threads, which may release a
 at any time. Comparing counts or descriptor numbers would then fail a correct test, or hide a leak.
 """
 
-from __future__ import annotations
-
 import fcntl
 import itertools
 import os

@@ -3,8 +3,6 @@
 It only bounds a failing test, however slow the machine is. Tests of timing use a mock clock.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@
 in that file, and hides the programs. Each must then pass, or be skipped with a reason.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Finds the programs declared in tests/programs.txt, and skips the tests that lack one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

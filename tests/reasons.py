@@ -1,7 +1,5 @@
 """Conversions between reasons and text, for tests that state either."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.model.checks.check_failure_reason import Reason

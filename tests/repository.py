@@ -1,7 +1,5 @@
 """The root of the repository, and its files."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 pytest's ``--last-failed`` omits the tests that never ran, and ``--stepwise`` needs one process.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

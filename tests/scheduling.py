@@ -1,7 +1,5 @@
 """Decides how many pytest-xdist workers start, and which tests each of them runs next."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -5,8 +5,6 @@ directory itself stays. pytest's own retention policy removes it and gives its n
 which would then inherit whatever the process has cached for that path.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Generator
 from pathlib import Path

@@ -3,8 +3,6 @@
 Under DNSLB_REQUIRE_REAL=1 every skip is a failure, unless tests/allowed-skips names the test.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

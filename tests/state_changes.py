@@ -1,7 +1,5 @@
 """Short ways to build the state changes of operators' commands."""
 
-from __future__ import annotations
-
 from dnslb.model.names import plain_name
 from dnslb.model.override_records import Coverage, OverrideRecord, records_to_rows
 from dnslb.model.state.stored_state import update_rows

@@ -1,7 +1,5 @@
 """tests/bench/run lists the benchmarks, rejects bad input, and runs each at its smallest size."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

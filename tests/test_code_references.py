@@ -1,7 +1,5 @@
 """Every file, class and module that the manual or a docstring names exists."""
 
-from __future__ import annotations
-
 import builtins
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Which tests the default run has, and that a named directory runs whole."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

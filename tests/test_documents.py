@@ -3,8 +3,6 @@
 These tests do not check that the documentation is correct.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

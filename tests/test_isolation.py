@@ -1,7 +1,5 @@
 """A test sees neither the machine's settings nor its processes."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

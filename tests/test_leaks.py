@@ -1,7 +1,5 @@
 """A snapshot reports what a test leaks, whatever happens to the leftovers of earlier tests."""
 
-from __future__ import annotations
-
 import gc
 import os
 import select

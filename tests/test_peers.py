@@ -1,7 +1,5 @@
 """The benchmark "peers" counts correctly."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import dns.flags

@@ -1,7 +1,5 @@
 """The run without optional programs finds a test that uses one without requiring it."""
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """A resumed run repeats exactly the tests that have not passed."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The setup of `tests/run`: which arguments it rejects, and what it does not install."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

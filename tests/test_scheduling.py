@@ -1,7 +1,5 @@
 """How tests are distributed to the workers of pytest-xdist."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

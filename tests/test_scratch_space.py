@@ -1,7 +1,5 @@
 """Only the tests that failed keep their files."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.inner_pytest import run_inner_pytest

@@ -1,7 +1,5 @@
 """Skips: the reason for a missing program, and which skips fail the run."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The wheel, the Debian package and the manual pages read the source when they are
 here cannot, and `dnslbctl` may import only `dnslb.api`.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Advice on HTTP checks that fail for a known cause, and on auto-detection that finds no check."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import assert_never

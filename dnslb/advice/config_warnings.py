@@ -1,7 +1,5 @@
 """Warnings about configurations that are valid but almost certainly unintended."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 

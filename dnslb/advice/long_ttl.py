@@ -1,7 +1,5 @@
 """Detects a long TTL that the provider imposes, which delays every failover."""
 
-from __future__ import annotations
-
 from dnslb.advice.config_warnings import ConfigWarning
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.balancers.loadbalancer import Policy

@@ -4,8 +4,6 @@ The name servers return the proxy's addresses for such a name. Its records hold 
 origin servers, which must stay hidden.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 

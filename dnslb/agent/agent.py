@@ -4,8 +4,6 @@ A network failure never stops the agent; it keeps checking the last list that it
 posts the newest results, so a report never queues behind an older one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math
@@ -255,7 +253,7 @@ class UpstreamSession:
         return cache[2]
 
 
-HostResolver = Callable[[str], Awaitable[Sequence[str]]]
+type HostResolver = Callable[[str], Awaitable[Sequence[str]]]
 """A function that resolves a host name to its addresses, or raises `ResolutionError`."""
 ADDRESSES_MAX = 16
 """The most addresses used per host name. Those already in use take precedence over new ones."""

@@ -4,8 +4,6 @@ It exits with 0 after SIGTERM, SIGINT or ``--help``, and with 1 for invalid flag
 one line per error. Network failures never make it exit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

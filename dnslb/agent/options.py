@@ -3,8 +3,6 @@
 The agent has no configuration file and takes no options from environment variables.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Which upstream to use, and when, is decided in `dnslb.agent.agent`. Every reques
 the server has closed an idle connection, the request is retried once on a new one.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,11 +1,9 @@
 """The shape of one entry in the catalogue of alerts, `dnslb.api.alert_kinds`."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
-Severity = Literal["critical", "warning", "info"]
-Scope = Literal[
+type Severity = Literal["critical", "warning", "info"]
+type Scope = Literal[
     "name", "change", "override", "outage", "site", "zone", "provider", "host", "all", "other"
 ]
 """What an alert is about, which its subject identifies.
@@ -13,13 +11,13 @@ Scope = Literal[
 A "name" is a load balancer or one of its RRsets, a "change" is a held change, and a "host" is an
 agent or a member. With "all", the alert concerns the whole instance or cluster.
 """
-Owner = Literal["cluster", "member"]
+type Owner = Literal["cluster", "member"]
 """Whose alert it is.
 
 Any leader can evaluate an alert of the "cluster", so the leader sends it. Only the affected
 "member" can evaluate one about itself, so it sends that whether or not it leads.
 """
-Steps = Literal[
+type Steps = Literal[
     "diagnose",
     "restart-member",
     "restart-agent",

@@ -11,8 +11,6 @@ Subjects are stored, and are part of incident ids, so no spelling may change:
     SUBJECT (QUALIFIER)    one of several with that subject, such as each provider's own
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ Text that only refers to an alert uses its title and subject. It never quotes th
 description, which may be out of date by then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.api.alert_key import AlertKey

@@ -1,7 +1,5 @@
 """Decides which alerts are listed, and which are hidden below their cause."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple

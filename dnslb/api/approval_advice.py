@@ -1,7 +1,5 @@
 """Words the commands that approve held changes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 SUGGESTED_ARGUMENTS_MAX = 5

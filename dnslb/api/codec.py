@@ -6,8 +6,6 @@ cannot be decoded raises `Malformed`.
 All times are UTC, and no clock or time zone is read.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime, timedelta

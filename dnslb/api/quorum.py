@@ -1,7 +1,5 @@
 """The quorum rules of a Raft cluster. The leader enforces them, and dnslbctl previews with them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 

@@ -4,8 +4,6 @@ The instance that refuses a retry does not know of the earlier attempt. Its "not
 arrives only as text, so the sender has to remove it.
 """
 
-from __future__ import annotations
-
 _NO_CHANGE = "nothing was changed"
 _NO_CHANGE_CLAUSES = (
     f", so {_NO_CHANGE}",

@@ -4,16 +4,13 @@ A server is a machine that ``[servers]`` names. Any other address or CNAME targe
 own, because dnslb never guesses which addresses share a machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from operator import countOf
-from types import MappingProxyType
 from typing import Literal
 
 from dnslb.api.text import join_limited
 
-NO_SERVER_NAMES: Mapping[str, str] = MappingProxyType({})
+NO_SERVER_NAMES: Mapping[str, str] = frozendict()
 
 
 def server_of(address: str, server_by_address: Mapping[str, str]) -> str:

@@ -5,8 +5,6 @@ all shells offer the same candidates. The program prints one per line, optionall
 and a description.
 """
 
-from __future__ import annotations
-
 import shlex
 
 FILES = ":files"

@@ -1,7 +1,5 @@
 """Text helpers that the daemon and dnslbctl share: names, lists and invisible characters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Sized
 
 JOINERS = frozenset("\u00ad\u200c\u200d").union(map(chr, range(0xE0020, 0xE0080)))

@@ -5,8 +5,6 @@ never compare. Under one prefix, changes are only additive; an incompatible chan
 prefix.
 """
 
-from __future__ import annotations
-
 API_VERSION = "v1"
 PREFIX = f"/{API_VERSION}"
 

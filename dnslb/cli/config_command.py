@@ -1,7 +1,5 @@
 """``dnslb config``: prints the sample configuration, or runs the conversion of a YAML file."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from importlib.resources import files
 

@@ -3,8 +3,6 @@
 The output may contain a password, so the file gets mode 0600. Existing files are never overwritten.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

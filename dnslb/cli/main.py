@@ -3,10 +3,10 @@
 Commands are imported on demand, so that each one starts quickly. Every error, including a usage
 error, is printed to standard error and results in exit code 1.
 
+The imports are lazy, so that none delays the blocking of SIGHUP.
+
 Keep the imports at the top minimal: until `cli` runs, a SIGHUP terminates the process.
 """
-
-from __future__ import annotations
 
 import errno
 import gc
@@ -15,12 +15,20 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
+lazy import logging
 
 from dnslb import __version__
-
-TYPE_CHECKING = False  # Importing typing takes longer than the rest of this module.
-if TYPE_CHECKING:
-    from dnslb.config.syntax.errors import ConfigProblems
+lazy from dnslb.cli.framework.completion import print_candidates
+lazy from dnslb.cli.framework.help_lookup import requested_help
+lazy from dnslb.cli.pid1 import fork_and_act_as_init
+lazy from dnslb.config.load import load_config
+lazy from dnslb.config.syntax.errors import ConfigProblems
+lazy from dnslb.daemon.observe.logs import set_up_logging
+lazy from dnslb.errors import DnslbError
+lazy from dnslb.model.typo_hints import typo_hint
+lazy from dnslb.net.system.journald import print_error
+lazy from dnslb.net.system.log_queue import queued_stderr
+lazy from dnslb.net.system.long_lived_objects import creating_long_lived_objects
 
 GC_THRESHOLDS = (10_000, 2, 100)
 """Garbage collector thresholds that make full collections rare.
@@ -44,8 +52,6 @@ def cli() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     if os.getpid() == 1:
-        from dnslb.cli.pid1 import fork_and_act_as_init  # noqa: PLC0415 - lazy: in containers alone
-
         fork_and_act_as_init()
     gc.set_threshold(*GC_THRESHOLDS)
     sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
@@ -90,9 +96,6 @@ def _command_name(argv: Sequence[str]) -> str:
 
 def run(argv: Sequence[str]) -> int:
     """Run the command in ``argv`` (without the program name), and return its exit code."""
-    from dnslb.config.syntax.errors import ConfigProblems  # noqa: PLC0415 - after SIGHUP is blocked
-    from dnslb.errors import DnslbError  # noqa: PLC0415
-
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             # dnslb was started with this stream closed (>&-), so point it at /dev/null. Otherwise
@@ -125,8 +128,6 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _print_error(text: str) -> None:
-    from dnslb.net.system.journald import print_error  # noqa: PLC0415 - rarely needed
-
     print_error(text, sys.stderr)
 
 
@@ -144,20 +145,12 @@ def _report_problems(problems: ConfigProblems) -> None:
 
 
 def _dispatch(argv: list[str]) -> int:
-    from dnslb.errors import DnslbError  # noqa: PLC0415
-    from dnslb.model.typo_hints import typo_hint  # noqa: PLC0415 - after SIGHUP is blocked
-
     command = argv[0] if argv else ""
     if command == "__complete":
-        from dnslb.cli.framework.completion import print_candidates  # noqa: PLC0415 - rare
-
         return print_candidates(argv[1:])
-    if _HELP_ARGUMENTS.intersection(argv):
-        from dnslb.cli.framework.help_lookup import requested_help  # noqa: PLC0415 - rare
-
-        if (text := requested_help(argv)) is not None:
-            print(text)
-            return 0
+    if _HELP_ARGUMENTS.intersection(argv) and (text := requested_help(argv)) is not None:
+        print(text)
+        return 0
     if command in _VERSION_ARGUMENTS:
         print(f"dnslb {__version__}")
         return 0
@@ -179,15 +172,7 @@ def _dispatch(argv: list[str]) -> int:
 
 def _run_daemon(argv: Sequence[str]) -> int:
     """Load the configuration, log its warnings, and run the daemon until it exits."""
-    import logging  # noqa: PLC0415 - lazy: help and errors do without these
-
-    from dnslb.net.system.long_lived_objects import creating_long_lived_objects  # noqa: PLC0415
-
     with creating_long_lived_objects():
-        from dnslb.config.load import load_config  # noqa: PLC0415
-        from dnslb.daemon.observe.logs import set_up_logging  # noqa: PLC0415
-        from dnslb.net.system.log_queue import queued_stderr  # noqa: PLC0415
-
         config = load_config(argv, os.environ, is_startup=True)
     with queued_stderr():
         set_up_logging(is_debug=config.debug, as_json=config.json_logging, secrets=config.secrets)

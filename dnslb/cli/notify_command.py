@@ -1,7 +1,5 @@
 """``dnslb notify test``: sends a test alert and a heartbeat to the targets in ``[notify]``."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence
@@ -23,6 +21,7 @@ lazy from dnslb.incidents.labels import label_of
 lazy from dnslb.incidents.notification import Notification
 lazy from dnslb.model.state.notified_incidents import Incident
 lazy from dnslb.model.views.status import StatusAlert
+lazy from dnslb.net.clock import wall_s
 
 USAGE = NOTIFY_TEST_PAGE.usage
 
@@ -68,8 +67,6 @@ def run(argv: Sequence[str]) -> int:
 
 
 async def _send_heartbeat(url: str) -> str | None:
-    from dnslb.net.clock import wall_s  # noqa: PLC0415
-
     failure = await WebhookClient(url).send("GET", wall_s())
     return None if failure is None else failure.reason
 
@@ -91,8 +88,6 @@ async def _test_receivers(
 
 async def _send_test_alert(config: Config, receiver: Receiver) -> str | None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
-    from dnslb.net.clock import wall_s  # noqa: PLC0415
-
     assert config.notify is not None
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
     sender = Sender(notify_cfg, receiver, config.instance_id)

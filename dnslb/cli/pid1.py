@@ -1,7 +1,5 @@
 """A minimal init process, for when dnslb runs as PID 1 in a container."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """Computes digests of the parts of a configuration, so that members can locate differences."""
 
-from __future__ import annotations
-
 from dnslb.config.config import Config
 from dnslb.config.syntax.errors import format_key_path
 from dnslb.model.fingerprint import digest_of

@@ -1,7 +1,5 @@
 """The help of one command, from which ``--help``, the manual page and completion are generated."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Lists the programs and files that a configuration needs on its host, apart from its secrets."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re
@@ -19,7 +17,9 @@ from dnslb.model.checks.exec_check import EXEC
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 
-Purpose = Literal["send notifications", "update DNS", "run health checks", "discover endpoints"]
+type Purpose = Literal[
+    "send notifications", "update DNS", "run health checks", "discover endpoints"
+]
 _INTERPRETER_PATTERN = re.compile(r"(ba|da|z)?sh|python[\d.]*|perl|ruby|node|php")
 _PLAIN_PATH_PATTERN = re.compile(r"/[\w./+-]+")
 _VALUE_OPTIONS_BY_WRAPPER = {

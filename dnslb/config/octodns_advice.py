@@ -3,8 +3,6 @@
 The settings equal those that ``dnslb init`` writes; a test compares them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

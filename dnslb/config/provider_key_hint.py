@@ -1,7 +1,5 @@
 """Lists a provider's keys in the error for an unknown key that has its prefix."""
 
-from __future__ import annotations
-
 from dnslb.api.text import join_words
 from dnslb.config.octodns_advice import octodns_key_hint
 from dnslb.config.provider_sections import PROVIDER_TYPES

@@ -1,7 +1,5 @@
 """Decides which control API requests a client may make, by the roles in its certificate. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Says whether clients are affected, once for `status`, the console and notifications. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Stamps an operator's command on arrival, and runs it for as long as its client is there."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

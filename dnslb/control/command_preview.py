@@ -4,8 +4,6 @@ The controller makes the forecast with the rules that it applies to the real com
 (`decide.commands.forecast`). A preview is still advisory, because the state may change meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 

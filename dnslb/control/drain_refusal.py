@@ -1,7 +1,5 @@
 """Decides whether a forecast is certain enough to refuse several drains in advance. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.api import messages

@@ -1,7 +1,5 @@
 """Describes the requests of a load balancer's failing HTTP checks. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dnslb.model.checks.check_failure_reason import Reason

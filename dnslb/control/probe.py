@@ -4,8 +4,6 @@ No command line for curl or nc can reproduce a check with its redirect rules, ex
 credentials, so the daemon runs the real one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from itertools import islice
 from typing import NamedTuple
@@ -22,7 +20,7 @@ from dnslb.model.views.status import EndpointView, Status
 
 CHECKS_MAX = 20
 
-RunCheck = Callable[[Monitor, Collection[str]], Awaitable[tuple[bool | None, object]]]
+type RunCheck = Callable[[Monitor, Collection[str]], Awaitable[tuple[bool | None, object]]]
 """Runs a check, given its published names. Returns whether it passed, and the printable reason."""
 
 

@@ -3,8 +3,6 @@
 Unknown keys are rejected, so that a mistyped ``expires_at`` cannot create a permanent override.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 

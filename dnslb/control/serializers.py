@@ -5,8 +5,6 @@ empty. Large responses are produced in chunks that take a few milliseconds each,
 can run in between and no complete response is held in memory.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -484,7 +482,7 @@ VOTE_NAMES: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
 VOTE_LETTERS: Final = "?ud"
 _VOTE_LETTER_TABLE: Final = VOTE_LETTERS.encode().ljust(256, b"?")
 
-RoundTripLookup = Callable[[Monitor], float | None]
+type RoundTripLookup = Callable[[Monitor], float | None]
 """Returns the round-trip time of a monitor's last check in seconds, or None if it is unknown."""
 
 
@@ -494,7 +492,7 @@ def no_round_trip(monitor: Monitor) -> None:
     """
 
 
-HttpStatusLookup = Callable[[Monitor], int]
+type HttpStatusLookup = Callable[[Monitor], int]
 """Returns the HTTP status code of a monitor's last check if the check passed, otherwise 0."""
 
 

@@ -3,8 +3,6 @@
 The name servers' responses are used where they are known, and otherwise what dnslb wrote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

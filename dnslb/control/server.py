@@ -3,8 +3,6 @@
 The socket's file mode determines who may connect (`dnslb.net.listeners.open_unix_listener`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

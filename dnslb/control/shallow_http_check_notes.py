@@ -1,7 +1,5 @@
 """Lists the checks of a load balancer that pass without reaching the application. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins

@@ -1,7 +1,5 @@
 """Delays the requests that need every load balancer until the status has them all."""
 
-from __future__ import annotations
-
 import trio
 
 from dnslb.api.text import plural

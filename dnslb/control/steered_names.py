@@ -1,7 +1,5 @@
 """Builds the control API's messages about steered names. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from dnslb.api import messages

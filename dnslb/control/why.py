@@ -4,8 +4,6 @@ Explanations come from retained decisions and changes; past decisions are never 
 that is no longer retained is reported as unknown.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

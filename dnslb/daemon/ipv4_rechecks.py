@@ -10,8 +10,6 @@ The daemon therefore has them check a priority's IPv4 addresses as soon as its l
 address begins to fail. That request does not reach agents that report through etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S

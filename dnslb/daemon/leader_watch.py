@@ -1,7 +1,5 @@
 """Tells the controller whether another instance leads, in the same way for every election mode."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -5,8 +5,6 @@ objects in reference cycles, such as a replaced configuration or the probe of a 
 would then stay for weeks. `MemoryReclaimer` collects them at a quiet moment instead.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable

@@ -5,8 +5,6 @@ second such signal exits immediately. A normal shutdown exits with 0, unless som
 startup error is logged as one line and exits with 1.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import logging

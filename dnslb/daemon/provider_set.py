@@ -1,12 +1,9 @@
 """Manages the open DNS providers of an instance, which a reload can add to or remove from."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -18,9 +15,7 @@ from dnslb.daemon.publish.verification import make_verifier, make_zone_copy
 from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
-
-if TYPE_CHECKING:
-    from dnslb.verify.zone_copies import ZoneCopy
+lazy from dnslb.verify.zone_copies import ZoneCopy
 
 CLOSE_TIMEOUT_S = 30.0
 

@@ -1,7 +1,5 @@
 """Describes which servers, and how many names, a reload adds, changes or removes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

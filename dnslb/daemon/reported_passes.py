@@ -1,7 +1,5 @@
 """Remembers when each check last passed, as far as the agents have reported that."""
 
-from __future__ import annotations
-
 import math
 
 from dnslb.incidents.website_results import ReportedResult

@@ -3,8 +3,6 @@
 The controller's own tables are stored with its decisions instead (`dnslb.decide.state`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol

@@ -5,8 +5,6 @@ therefore counts as elapsed time, and further stalls do not restart the round of
 withdrawals wait for after a long one.
 """
 
-from __future__ import annotations
-
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import STALL_THRESHOLD_S
 

@@ -1,7 +1,5 @@
 """Runs the generators with which the controller lets other tasks run during long work."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 

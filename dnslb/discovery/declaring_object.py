@@ -1,7 +1,5 @@
 """What a source of names reports about one object. No I/O."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dnslb.discovery.refusal import RefusalKind

@@ -5,8 +5,6 @@ them for all members. A failed or empty lookup changes nothing: the last good re
 and an alert is raised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path

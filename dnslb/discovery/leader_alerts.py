@@ -1,7 +1,5 @@
 """Keeps discovery's alerts through a lapse of the lease, which is no recovery of a source."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 
@@ -17,7 +15,7 @@ from dnslb.ports import Alerts
 LINGER_S = 20.0
 """The time for this instance, or the next leader, to read the sources and raise an alert again."""
 
-_Key = tuple[Kind | PeerKind, str | None]
+type _Key = tuple[Kind | PeerKind, str | None]
 
 
 class LeaderAlerts:

@@ -6,8 +6,6 @@ A wildcard also answers for the names below those that it answers for. Below a n
 answers for none (RFC 4592 3.3.1). A query for an unused name below the host tells the two apart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 
@@ -15,7 +13,7 @@ from dnslb.model.names import plain_name
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, Resolver
 
-ResponseOrigin = Literal["wildcard", "other", "unclear"]
+type ResponseOrigin = Literal["wildcard", "other", "unclear"]
 """What answers for a host name."""
 RECHECK_INTERVAL_S = 10.0
 _UNUSED_LABEL = "dnslb-wildcard-test"

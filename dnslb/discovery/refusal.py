@@ -1,10 +1,8 @@
 """Why a declaration is not in effect."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
-RefusalKind = Literal[
+type RefusalKind = Literal[
     # The host cannot be a name.
     "wildcard",
     "reserved",

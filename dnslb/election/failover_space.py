@@ -4,8 +4,6 @@ A failover is stored before it is sent (`guard.md` 4.5), and the state grows wit
 allocated inside the store's own files, where no other process can take it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

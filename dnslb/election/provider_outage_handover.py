@@ -11,8 +11,6 @@ flapping:
 - Each handover doubles the wait before the next one, and the successor inherits that wait.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 No I/O.
 """
 
-from __future__ import annotations
-
 import math
 
 from dnslb.model.current_time import Now

@@ -14,8 +14,6 @@ makes it durable. Writing a temporary file and renaming it would take three
 (`docs/internals/decisions.md`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Creates and locks an instance's state directory, so that only one daemon can use it."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -14,8 +14,6 @@ compared with what this process last wrote:
 Nothing is ever written to the mount point of an unmounted file system.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -5,8 +5,6 @@ and one of 2% should not. Each check is judged by itself, so that many working n
 broken one. The checks of one port are also added up, because each is rare if there are many.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -22,7 +20,7 @@ _FAILED_SHARE = 0.07
 """The limit is `_FAILURES_MIN` plus this share of the checks: 6 of 36, or 29 of 360."""
 _MARGIN_MAX = 3
 
-GetRecentChecks = Callable[[Monitor, int], RecentChecks]
+type GetRecentChecks = Callable[[Monitor, int], RecentChecks]
 """Returns the counts for up to this many of a monitor's latest checks."""
 
 

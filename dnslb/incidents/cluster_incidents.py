@@ -1,7 +1,5 @@
 """The cluster's incidents as one instance knows them: a log while it leads, else a copy. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dnslb.incidents.hold_down import HoldDownTracker

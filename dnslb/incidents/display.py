@@ -1,7 +1,5 @@
 """Chooses the alerts and the title that stand for an incident's problems."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from dnslb.api.alert_key import AlertKey

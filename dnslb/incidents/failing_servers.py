@@ -8,8 +8,6 @@ The failure is over when `SAMPLE_COUNT` of the page's names or all of them have 
 more names have passed than failed.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 

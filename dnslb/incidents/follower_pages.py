@@ -12,8 +12,6 @@ wait then begins when that warning is due. A follower whose copy fails only logs
 send another message, and `notify-failed` would need one in order to end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The follower's incidents and alert metrics do not use this view. They keep its o
 `unstable` warnings, and omit the leader's `notify-failed`, which only the leader sends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import count
 

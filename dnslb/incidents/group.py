@@ -1,7 +1,5 @@
 """One open incident with its alerts, as `IncidentLog` keeps it in memory. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace

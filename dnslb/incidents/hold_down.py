@@ -1,7 +1,5 @@
 """Decides when a problem has lasted long enough to open an incident. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ Every member logs the incidents that it knows of, so that their history outlives
 Each event describes its incident completely, because a reader may not have the earlier ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 
 from msgspec import UNSET

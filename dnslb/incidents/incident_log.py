@@ -16,8 +16,6 @@ another. An incident therefore keeps *evidence* of its causes: the failed addres
 of the provider's error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -19,8 +19,6 @@ A warning stands for all further names of its servers, with one exception. If it
 broken websites, it does not cover a server that later fails in most of its names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 

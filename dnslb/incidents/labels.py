@@ -1,7 +1,5 @@
 """Refers to an alert by its title and subject, in log lines and notifications."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.api.alert_kinds import Kind

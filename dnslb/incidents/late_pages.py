@@ -5,8 +5,6 @@ only once nothing is left to do. Only the message changes. The incident stays cr
 another receiver may have the page, and then needs its resolution.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.incidents.notification import Notification

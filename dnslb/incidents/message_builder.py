@@ -4,8 +4,6 @@ A receiver may be unreachable for longer than an alert fires. A message therefor
 alerts that ended before they were delivered, which `remember_undelivered` keeps.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The message that a receiver gets, before it is worded for that receiver. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal

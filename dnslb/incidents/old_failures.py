@@ -8,8 +8,6 @@ A stored held withdrawal fires from the start, 10 s before the watchdog reports 
 were last seen down. It waits up to 15 s, so that those join it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

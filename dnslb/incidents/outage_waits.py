@@ -8,8 +8,6 @@ The wait ends at a fixed time, which an instance keeps in its own store. Followe
 neither a restart nor a leader change renews it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from dnslb.api.alert_key import AlertKey

@@ -4,8 +4,6 @@ An incident normally gets an id that only its sender knows. If several instances
 incident, each derives a *shared id* from its kind, so that a pager shows it once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
@@ -14,7 +12,7 @@ from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.incidents.problems import digest
 from dnslb.model.state.notified_incidents import Incident
 
-Origin = Literal["local", "leaderless", "stand-in", "stranded"]
+type Origin = Literal["local", "leaderless", "stand-in", "stranded"]
 """Why an incident is in an instance's own log; see the states in `dnslb.incidents.tracker`."""
 
 GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN, Kind.FAMILY_DOWN)

@@ -1,7 +1,5 @@
 """Describes each linked alert as a problem: its root cause, its evidence and its impact. No I/O."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Container, Iterator, Mapping, Set as AbstractSet

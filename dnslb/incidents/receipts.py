@@ -6,8 +6,6 @@ one receiver is ahead of that, so that it gets each message once and without wai
 Receipts are not stored, so a restart or leader change repeats what any receiver still lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple

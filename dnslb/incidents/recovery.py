@@ -1,7 +1,5 @@
 """Decides when an alert is known to have been gone for long enough to leave its incident."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from math import inf
@@ -27,7 +25,7 @@ LINGER_S_BY_KIND: Mapping[str, float] = {
 _INHERITED_S = 3.0
 """For how long a new leader may still list the copies of its predecessor's alerts."""
 
-IsUnknown = Callable[[AlertKey, frozenset[str], bool], object]
+type IsUnknown = Callable[[AlertKey, frozenset[str], bool], object]
 """`unresolved_reason` for the current status. Only the truth of its result counts."""
 
 

@@ -8,8 +8,6 @@ The two cases begin alike, so the name must fail for `ALONE_S` while few others 
 keeps going down always stays, because its `unstable` alert has reported that.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Set as AbstractSet
 

@@ -6,8 +6,6 @@ it. The log then calls it closed rather than resolved, and its incident stays op
 Each rule returns its reason as a clause for the log, or "" if the alert has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from dnslb.api.alert_key import AlertKey
@@ -18,7 +16,7 @@ from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.recurrence import STABLE_AFTER_S
 from dnslb.model.views.status import MORE, LoadBalancerView, Status
 
-GetClusterReason = Callable[[str, str], str]
+type GetClusterReason = Callable[[str, str], str]
 """Returns why the cluster cannot evaluate the alert with a kind and subject, or "" if it can."""
 
 STILL_IN_DNS = "the failed address is not known to have left DNS"

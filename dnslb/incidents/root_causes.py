@@ -4,8 +4,6 @@ This is the only place that does so. The catalogue lists the kinds that can caus
 alerts' facts decide which of them fits. An alert is linked once, and keeps its link.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from dnslb.api.alert_entry import Entry

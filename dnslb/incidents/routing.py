@@ -15,8 +15,6 @@ its consequences:
 All others belong to the cluster's log, so a follower does not report them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
@@ -25,7 +23,7 @@ from dnslb.incidents.ownership import GUARANTEE_KINDS, LEASE_RISK_KINDS, Ownersh
 from dnslb.incidents.problems import Problem
 from dnslb.model.state.notified_incidents import Incident
 
-Problems = Mapping[AlertKey, Problem]
+type Problems = Mapping[AlertKey, Problem]
 
 
 class KnownIncidents(NamedTuple):

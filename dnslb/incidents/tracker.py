@@ -40,8 +40,6 @@ copies of a stored page that the leader cannot deliver (`follower_pages.py`). A 
 for good resolves some of its own; see `IncidentTracker.orphaned_incidents`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Literal
@@ -68,8 +66,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
 
-IncidentState = Origin | Literal["unstored", "stored", "handed-over"]
-MessageSource = IncidentLog | FollowerPages
+type IncidentState = Origin | Literal["unstored", "stored", "handed-over"]
+type MessageSource = IncidentLog | FollowerPages
 _OWN_LOG_ONLY: tuple[Origin, ...] = ("local", "leaderless", "stand-in", "stranded")
 
 _FIRST_ATTEMPT_S = 3.0

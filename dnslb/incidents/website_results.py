@@ -8,8 +8,6 @@ As evidence that most websites fail, an address is then assumed to get at least 
 second, and each that has found no failure counts as a pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property

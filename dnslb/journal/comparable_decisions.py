@@ -1,7 +1,5 @@
 """Reduces a journal's output lines to decisions, which can be compared across rewordings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

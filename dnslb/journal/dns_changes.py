@@ -1,7 +1,5 @@
 """Reconstructs the history of DNS changes from a journal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

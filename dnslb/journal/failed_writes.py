@@ -1,7 +1,5 @@
 """Finds the periods in which DNS writes failed, from the provider responses in a journal."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 The time that dnslb takes to decide, between the two, is not included.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 from typing import NamedTuple

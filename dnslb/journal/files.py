@@ -5,8 +5,6 @@ closed, and have a summary (``00000006.summary``). All I/O is blocking, and disk
 `OSError`.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

@@ -4,8 +4,6 @@
 consecutive files. Periods in which dnslb was not running have no state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -5,8 +5,6 @@ data from an earlier or later time instead. Damaged lines and files are skipped,
 `JournalArchive.damage`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator
 from functools import cache, partial

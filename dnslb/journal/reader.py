@@ -1,7 +1,5 @@
 """Finds journal files by time and reads their lines. Uses blocking file I/O."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Iterator
@@ -39,7 +37,7 @@ _syntax_checker = msgspec.json.Decoder(msgspec.Raw)
 _WALL_MAX = 2.0**37
 """The limit of a valid time, in the year 6325; RFC 3339 has four digits for the year."""
 
-OnSkip = Callable[[str], None]
+type OnSkip = Callable[[str], None]
 """Receives the reason why a line was skipped."""
 
 

@@ -1,7 +1,5 @@
 """Reconstructs the controller's state at a past time from the preceding journal lines."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ An exact replay needs every event since the process started. For incomplete jour
 still simulate the DNS changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A summary depends only on its own file. That of a closed file is saved beside it
 it is missing, damaged, in another format, or older than the file. Uses blocking file I/O.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import zlib
@@ -30,7 +28,7 @@ log = logging.getLogger(__name__)
 FORMAT_VERSION = 3
 """Increase this whenever a summary of the same file would differ."""
 
-_EventRow = tuple[int, float, str, dict[str, Any]]
+type _EventRow = tuple[int, float, str, dict[str, Any]]
 """A log entry's position in the file, time, message and fields."""
 
 

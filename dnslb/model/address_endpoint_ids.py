@@ -4,8 +4,6 @@ The control API shows it as the ``endpoint`` of an override on an address. An en
 has this id is overridden by its address, so that the two cannot be confused.
 """
 
-from __future__ import annotations
-
 import re
 
 _FQDN = r"[a-z0-9_.-]+\."

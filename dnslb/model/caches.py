@@ -1,7 +1,5 @@
 """Keeps the size and the cost of caches proportional to the present, not to the history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from functools import lru_cache
 from typing import Any, cast

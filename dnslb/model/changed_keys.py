@@ -1,7 +1,5 @@
 """Compares two versions of a large mapping, in which no value is None."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

@@ -4,8 +4,6 @@ Wherever dnslb keeps a record value, a target is a normalized DNS name *with* it
 ``a.cdn.example.``. No address ends with a dot, so each value determines its record type.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.errors import InvalidValue

@@ -4,8 +4,6 @@ Only the lease holder makes stamps, so the clocks of clients and followers are n
 contribute the command's age, which is a duration.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The current time as a value, so that decision code never reads a clock."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

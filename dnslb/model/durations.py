@@ -1,7 +1,5 @@
 """Formats durations as the configuration writes them."""
 
-from __future__ import annotations
-
 
 def format_duration(seconds: float) -> str:
     """Format ``seconds`` as a compact duration that `parse_duration` accepts."""

@@ -5,8 +5,6 @@ outputs. One pass decodes URL, HTML and backslash escapes in any mixture. The nu
 fixed, so the cost is linear in the length of the text.
 """
 
-from __future__ import annotations
-
 import html
 import json
 import re
@@ -14,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
-Span = tuple[int, int]
+type Span = tuple[int, int]
 """The start and end of a part of a text, as in a slice."""
 
 _NESTING_MAX = 3

@@ -4,8 +4,6 @@ Health can change while a write is in flight, and the write's log entry must the
 count.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 
@@ -33,7 +31,7 @@ class HealthCount(NamedTuple):
         return text
 
 
-Explanation = tuple[str | HealthCount, ...]
+type Explanation = tuple[str | HealthCount, ...]
 """The consecutive parts of a sentence."""
 
 

@@ -9,8 +9,6 @@ A class takes part by defining ``fingerprint()`` with `fingerprint_fields`. A ne
 and only if it differs from its default, so that configurations without it keep their digests.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Groups items by key. Unlike `itertools.groupby`, the input need not be sorted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 

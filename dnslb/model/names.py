@@ -9,8 +9,6 @@ separately (`dnslb.model.balancers.provider_suffix_rules`). Providers only see u
 names (`dnslb.daemon.publish.provider_name_mapping`).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping

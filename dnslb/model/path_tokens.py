@@ -1,7 +1,5 @@
 """Finds the parts of an HTTP request's path that may be secret: tokens and parameters."""
 
-from __future__ import annotations
-
 import re
 
 _PARAMETERS_RE = re.compile(r"([?;])")

@@ -5,8 +5,6 @@ the status, the metrics and the receivers. Apply a `Scrubber` after parsing the 
 it could damage, and before shortening the text, because half a secret is not recognized.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator

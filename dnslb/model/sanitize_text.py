@@ -1,7 +1,5 @@
 """Makes text from other machines safe to store and show."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.model.path_tokens import abbreviate_path

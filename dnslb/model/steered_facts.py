@@ -1,7 +1,5 @@
 """What is stored about a steered name, in `State.steered_names`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 

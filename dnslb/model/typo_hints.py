@@ -1,7 +1,5 @@
 """Hints for mistyped input: the closest known word, and characters that only look like ASCII."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable

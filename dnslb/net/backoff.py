@@ -1,7 +1,5 @@
 """Computes the delays between retries."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """The validity period of a certificate that dnslb presents, and when to warn about it."""
 
-from __future__ import annotations
-
 import base64
 import math
 import re

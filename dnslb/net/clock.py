@@ -8,8 +8,6 @@ No other module reads the system clocks. A `Now` holds a reading of all three:
 - `wall` is for display and for overrides that expire at a given time. It may jump.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs one call per item concurrently."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 import trio

@@ -1,7 +1,5 @@
 """Formats TCP connection errors for operators. TLS handshake errors are formatted in `tls`."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -1,7 +1,5 @@
 """Recognizes HTTP/2 clients, such as gRPC clients, by the first bytes that they send."""
 
-from __future__ import annotations
-
 import socket
 
 import trio

@@ -3,8 +3,6 @@
 Listeners bind to loopback by default, so nothing is exposed unless it is configured.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

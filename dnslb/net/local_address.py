@@ -1,7 +1,5 @@
 """Checks whether an address belongs to this host."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 

@@ -1,7 +1,5 @@
 """Locates truncated or badly concatenated blocks in a PEM file; OpenSSL reports only "PEM lib"."""
 
-from __future__ import annotations
-
 import re
 
 _PEM_BOUNDARY_PATTERN = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")

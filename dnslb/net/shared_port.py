@@ -5,8 +5,6 @@ bytes. Until its protocol is known, a connection occupies one of the `Connection
 seconds at most.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -213,4 +211,4 @@ class _HandshakeWaiter:
         self.wakeup = trio.lowlevel.ParkingLot()
 
 
-_DetectedProtocol = tuple[StreamHandler, trio.abc.Stream, bytes, PeerIdentity]
+type _DetectedProtocol = tuple[StreamHandler, trio.abc.Stream, bytes, PeerIdentity]

@@ -3,8 +3,6 @@
 It is not a queue: a waiting task sees only the latest value when it runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

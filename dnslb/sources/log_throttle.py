@@ -1,7 +1,5 @@
 """Keeps logs short by suppressing repeated warnings."""
 
-from __future__ import annotations
-
 REPEAT_AFTER_S = 3600.0
 TRACKED_WARNINGS_MAX = 1000
 

@@ -4,8 +4,6 @@ A server may have returned an answer until the moment at which it was seen to re
 TTL counts from then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 

@@ -15,8 +15,6 @@ fires again at once, and until a check rules it out.
 No query is sent for a zone whose name servers are all on loopback.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -56,8 +54,8 @@ _TLDS_WITHOUT_REGISTRY = frozenset(
 )
 """No domain expires below these, although a local resolver may serve them as empty zones."""
 
-FindServersFn = Callable[[str], Awaitable[tuple[NameServer, ...]]]
-IsPrivateFn = Callable[[str], Awaitable[bool]]
+type FindServersFn = Callable[[str], Awaitable[tuple[NameServer, ...]]]
+type IsPrivateFn = Callable[[str], Awaitable[bool]]
 
 
 class _Finding(NamedTuple):

@@ -4,8 +4,6 @@ Only authoritative responses count. "No such record" is a valid answer; SERVFAIL
 timeouts are not.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os
@@ -83,7 +81,7 @@ class QueryFailure:
         return self.sentence
 
 
-Answer = Records | QueryFailure
+type Answer = Records | QueryFailure
 
 
 class Question(NamedTuple):
@@ -151,7 +149,7 @@ It may drop signed queries, or a packet may simply have been lost.
 """
 _SERVERS_MAX = 4096
 
-SocketAddress = tuple[str, int]
+type SocketAddress = tuple[str, int]
 
 
 class TsigKeyPolicy:
@@ -233,7 +231,7 @@ class NameServer(NamedTuple):
         return f"{self.name} ({location})" if self.name else location
 
 
-AnswerListener = Callable[[NameServer, Question, Answer], None]
+type AnswerListener = Callable[[NameServer, Question, Answer], None]
 """Receives the result of each ordinary `DnsQueryClient.query`."""
 
 

@@ -4,8 +4,6 @@ Browsers query these records and may connect to the hinted addresses before they
 name. dnslb only manages A and AAAA records, so the operator has to fix the hints.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 

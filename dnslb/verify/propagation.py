@@ -5,8 +5,6 @@ reachable, nothing counts as propagated. A server that returned outdated records
 them until it shows otherwise. Each result is reported once, and no write waits for it.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter
@@ -450,8 +448,8 @@ SERVER_CACHE_TTL_S = 300.0
 """How long a zone's list of name servers is cached."""
 _SERVER_LOOKUP_BACKOFF = Backoff(initial_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
-JitterFn = Callable[[], float]
-FileSerialsLookup = Callable[[str], tuple[int, int] | None]
+type JitterFn = Callable[[], float]
+type FileSerialsLookup = Callable[[str], tuple[int, int] | None]
 """Returns the oldest known and the latest serial of a zone's file, or None if it has no file."""
 
 

@@ -1,7 +1,5 @@
 """Queries a zone as a resolver reaches it: through its parent and its delegated name servers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from typing import NamedTuple
 
@@ -37,7 +35,7 @@ NAME_SERVERS_TRIED_MAX = 3
 EXPIRY_GRACE_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
 
-SendQueryFn = Callable[[str, Question], Awaitable[DnsResponse | None]]
+type SendQueryFn = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
 
 

@@ -4,8 +4,6 @@ Each address of each host counts as a separate server. A failed host lookup is n
 address": the set of servers is then unknown, and no change is reported as published.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Awaitable, Callable, Iterable
@@ -44,7 +42,7 @@ _DOCUMENTATION_NETWORKS = tuple(
 """
 _NOT_FOUND_ERRNOS = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
-NameResolver = Callable[[str], Awaitable[tuple[str, ...]]]
+type NameResolver = Callable[[str], Awaitable[tuple[str, ...]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +54,7 @@ class ZoneServers:
     """A description of each server that should be queried but cannot be, with the reason."""
 
 
-SelectServers = Callable[[str, ZoneServers], Awaitable[ZoneServers]]
+type SelectServers = Callable[[str, ZoneServers], Awaitable[ZoneServers]]
 
 
 class ServerFinder:

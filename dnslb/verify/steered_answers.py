@@ -6,8 +6,6 @@ pool at the same server, so that a pool's change cannot look like a fault. A CNA
 costs one more query, which follows it at the same server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 import trio
@@ -32,9 +30,9 @@ CHECK_S_MAX = 60.0
 _OTHER_ZONE_RCODES = ("REFUSED", "NOERROR", "NXDOMAIN")
 """The response codes of a `QueryFailure` from a server that is not authoritative for the name."""
 
-_Samples = Sequence[tuple[str, Answer]]
+type _Samples = Sequence[tuple[str, Answer]]
 """Answers for the steered name, each with the queried record type."""
-_PoolValues = Mapping[str, frozenset[str]]
+type _PoolValues = Mapping[str, frozenset[str]]
 
 
 class _NoEvidence(Exception):

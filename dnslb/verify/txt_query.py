@@ -1,7 +1,5 @@
 """Queries the name servers of a zone for the TXT records at a name."""
 
-from __future__ import annotations
-
 import trio
 
 from dnslb.errors import NameServersUnknown

@@ -1,7 +1,5 @@
 """Tracks which withdrawals are old enough that no name server or cache should have the address."""
 
-from __future__ import annotations
-
 from dnslb.model.dns.served_answers import WithdrawnAddress
 from dnslb.ports import PublishedRecords
 

@@ -7,8 +7,6 @@ A server belongs to a copy if that is certain (`ZoneCopy.is_certainly_own`), or 
 lists it, as with split-horizon views. A server that may belong to another copy is not queried.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -1,19 +1,14 @@
 """Shows on a terminal what ``drain --wait`` is waiting for, since the daemon replies only once."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from dnslbctl.client import Failed
 from dnslbctl.connection.session import CommandSession
 from dnslbctl.text import output
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 POLL_S = 10.0
 

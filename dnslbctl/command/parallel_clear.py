@@ -4,8 +4,6 @@ They cannot all be applied first, as drains are, because a clear without a wait 
 failing server. One that fails does not stop the others, which would leave them drained.
 """
 
-from __future__ import annotations
-
 import threading
 
 from dnslbctl.client import Failed, Unfinished

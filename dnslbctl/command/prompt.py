@@ -1,7 +1,5 @@
 """Confirmation prompts."""
 
-from __future__ import annotations
-
 import sys
 
 from dnslbctl.errors import Refused

@@ -1,7 +1,5 @@
 """Recognizes the name of a server among a command's arguments. Only the daemon expands one."""
 
-from __future__ import annotations
-
 from dnslb.api.server_names import explain_unknown_server, first_label, may_be_server_name
 from dnslbctl.client import Client, query
 

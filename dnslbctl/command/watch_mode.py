@@ -4,8 +4,6 @@ On a terminal the page is redrawn in place. Otherwise it is printed again under 
 something other than an age changes; with --json, as one line of JSON.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal
@@ -23,7 +21,7 @@ from dnslbctl.connection.session import CommandSession
 from dnslbctl.text import streams
 from dnslbctl.text.output import Terminal, clock, paragraph, sanitize
 
-FetchView = Callable[[CommandSession], CommandOutput]
+type FetchView = Callable[[CommandSession], CommandOutput]
 
 REFRESH_S_MIN = 1.0
 REFRESH_S_MAX = 10.0

@@ -1,7 +1,5 @@
 """One invocation of ``dnslbctl``: its arguments, its connection to the daemon, and its output."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -4,8 +4,6 @@ It searches the default socket directories, and queries the daemons only if ther
 never guesses: if they do not belong to one cluster, it lists them in an error.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

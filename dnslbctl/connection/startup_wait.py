@@ -1,15 +1,10 @@
 """Waits for a daemon that has not evaluated or checked all of its names yet."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from dnslbctl.client import Client, Deadline, Reply, Starting
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 POLL_INTERVAL_S = 0.5
 

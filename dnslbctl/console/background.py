@@ -1,7 +1,5 @@
 """Runs background tasks that are cancelled together with the widget that started them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Connects the console to the daemon by running the blocking `Client` in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

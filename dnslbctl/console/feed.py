@@ -1,7 +1,5 @@
 """Keeps the view model current by following the daemon's event stream."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing

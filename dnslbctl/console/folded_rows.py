@@ -1,7 +1,5 @@
 """The folded rows of the Changes and Events panes, and which of them are expanded. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The help page (the `?` key), which explains the keys and status symbols."""
 
-from __future__ import annotations
-
 from rich.text import Text
 
 from dnslbctl.console.terminal.styles import TextStyler

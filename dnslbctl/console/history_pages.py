@@ -1,7 +1,5 @@
 """Opens the pages about the past: incidents, their timelines, and the servers' uptime."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

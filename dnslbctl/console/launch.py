@@ -3,8 +3,6 @@
 After a crash it prints the stack trace without any values, which might contain secrets.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import select

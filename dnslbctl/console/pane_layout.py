@@ -3,8 +3,6 @@
 The cost of a repaint depends on the visible changes, not on the number of endpoints.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Fetches the daemon's previews for the open form, and keeps them current."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Describes how removing or demoting a member affects the quorum, using the console's form."""
 
-from __future__ import annotations
-
 from dnslbctl.client import Client
 from dnslbctl.console.forms.membership import PREVIOUS_INDEX, demote_or_remove_form
 from dnslbctl.errors import Refused

@@ -3,8 +3,6 @@
 Service names and the Kubernetes namespace are those used in docs/deploy.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass

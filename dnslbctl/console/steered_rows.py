@@ -1,15 +1,10 @@
 """The rows of steered names and their pools in the Endpoints pane. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from dnslbctl.text.output import Line, Span, Terminal, address_list, sanitize
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 _STYLES = {"verified": ("good", "ok"), "broken": ("bad", "bad")}
 _DEFAULT_STYLE = ("unknown", "warn")

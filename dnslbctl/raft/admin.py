@@ -6,8 +6,6 @@ It exits with 1 if there is no response, and with 2 on an unknown option. Unlike
 also prints the result to standard output, in the format of `dnslbctl raft`.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -1,10 +1,7 @@
 """Renders alerts for `dnslbctl status` and the console. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import compress
-from typing import TYPE_CHECKING
 
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
@@ -12,9 +9,7 @@ from dnslb.api.alert_titles import MORE, alert_title
 from dnslb.api.alert_visibility import AlertLink, visibility
 from dnslbctl.text.display_terms import SEVERITY_STYLES, RenderContext
 from dnslbctl.text.output import Line, Terminal, age_of, paragraph, sanitize
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 OUTAGE_KIND = Kind.OUTAGE
 """The kind of alert for many simultaneous failures; its subject names only one of them."""

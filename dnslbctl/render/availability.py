@@ -1,18 +1,13 @@
 """Renders the availability of names and endpoints as a table or CSV. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 lazy import csv
 lazy import io
 
 from dnslb.api.text import endpoint_name
 from dnslbctl.text.display_terms import shared_addresses
 from dnslbctl.text.output import Cell, Terminal, duration_text, sanitize, table
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 NO_DATA_TEXT = "the journal has no data for that period"
 _IPV4_UNKNOWN_S_MIN = 10.0

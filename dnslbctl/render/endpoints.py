@@ -1,10 +1,7 @@
 """Renders endpoints: their health, the agents' votes, and whether they are in DNS. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.server_names import (
@@ -32,12 +29,10 @@ from dnslbctl.text.output import (
     sanitize,
     table,
 )
+lazy from dnslb.api import messages
+lazy from dnslbctl.state.balancer_model import EndpointRow
 
-if TYPE_CHECKING:
-    from dnslb.api import messages
-    from dnslbctl.state.balancer_model import EndpointRow
-
-    VotesByAgent = Mapping[str, messages.AgentVote]
+type VotesByAgent = Mapping[str, messages.AgentVote]
 
 _VOTE_BY_LETTER = {"u": "up", "d": "down", "?": "unknown"}
 

@@ -1,7 +1,5 @@
 """Renders events for `dnslbctl events` and the console. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.api.codec import from_time

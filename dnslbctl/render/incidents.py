@@ -1,9 +1,6 @@
 """Renders the list of incidents and the timeline of one, for commands and the console. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.text import first_sentence
 from dnslbctl.render.events import events_page
@@ -18,9 +15,7 @@ from dnslbctl.text.output import (
     sanitize,
     table,
 )
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 NO_INCIDENTS_TEXT = "no incidents are recorded for that period"
 _HEADER = ("ID", "START", "DURATION", "SEVERITY", "CLIENTS", "CAUSE")

@@ -1,9 +1,7 @@
 """Renders the active overrides, pauses and approvals for `dnslbctl overrides`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from dnslb.api.server_names import (
     NO_SERVER_NAMES,
@@ -12,9 +10,7 @@ from dnslbctl.state.folding import fold_names
 from dnslbctl.state.server_overrides import overrides_by_server
 from dnslbctl.text.display_terms import override_target, unmatched_note
 from dnslbctl.text.output import Terminal, format_expiry, table
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 
 class _Row(NamedTuple):

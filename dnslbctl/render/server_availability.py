@@ -1,19 +1,15 @@
 """Renders the availability of servers, each with a bar that shows when it was down. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.servers import server_id
 from dnslbctl.render.availability import NO_DATA_TEXT, availability_cell, duration_cell
 from dnslbctl.text.local_time import to_local
 from dnslbctl.text.output import Terminal, clock, paragraph, record_value, table
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 
 class _Mark(NamedTuple):

@@ -1,9 +1,6 @@
 """Renders servers for `dnslbctl servers` and the console. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.server_names import (
@@ -26,9 +23,7 @@ from dnslbctl.text.output import (
     sanitize,
     table,
 )
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 _STOP_LINES_MAX = 3
 _ADDRESSES_WIDTH_MIN = 120

@@ -1,14 +1,9 @@
 """Renders steered names for `status`, `why` and the console. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from dnslbctl.text.output import Span, Terminal, address_list, paragraph, sanitize, table
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 _TONES = {"verified": "", "broken": "bad"}
 _SUMMARY_ADDRESSES_MAX = 3

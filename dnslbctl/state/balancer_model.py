@@ -1,19 +1,16 @@
 """The console's copy of one load balancer and its endpoints. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
+lazy from collections.abc import Iterable, Mapping
 
 from dnslbctl.state.endpoint_filters import urgency_rank
 from dnslbctl.text.display_terms import OVERRIDE_LABELS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from dnslb.api import messages
 
-RowKey = tuple[str, str]
+type RowKey = tuple[str, str]
 """The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
 _STATES_BY_URGENCY = ("down", "unknown", "degraded", "healthy")
 

@@ -1,17 +1,12 @@
 """Filtering and sorting of endpoints for display. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl.errors import Refused
+lazy from dnslb.api import messages
 
-if TYPE_CHECKING:
-    from dnslb.api import messages
-
-    Endpoints = Sequence[messages.Endpoint]
+type Endpoints = Sequence[messages.Endpoint]
 
 SITE_PREFIX = "site:"
 

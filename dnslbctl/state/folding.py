@@ -1,11 +1,9 @@
 """Groups the changes, events, overrides or endpoints of one server in many names. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
@@ -15,9 +13,7 @@ from dnslb.api.server_names import (
 )
 from dnslb.api.text import in_more_names
 from dnslbctl.text.output import count
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 FOLDED_NAMES_MIN = 4
 FOLD_GAP_S = 10.0
@@ -27,7 +23,7 @@ _SAME_WRITE_S = 5.0
 FINISHED_CHANGES_MAX = 200
 """The number of finished changes that a daemon keeps in memory."""
 
-Event = Mapping[str, Any]
+type Event = Mapping[str, Any]
 _parse_time = lru_cache(maxsize=4096)(from_time)
 
 

@@ -1,9 +1,6 @@
 """Selects held withdrawals, and describes what deciding on many held changes does. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.approval_advice import IDS_PER_COMMAND_MAX
 from dnslb.api.server_names import (
@@ -12,9 +9,7 @@ from dnslb.api.server_names import (
 )
 from dnslb.api.text import join_limited
 from dnslbctl.text.output import count, sanitize
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 
 def removed_addresses(*changes: messages.Change) -> set[str]:

@@ -1,11 +1,6 @@
 """Derives counts of names from the status."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 
 def count_unchecked_names(status: messages.Status) -> int:

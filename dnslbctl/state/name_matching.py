@@ -1,7 +1,5 @@
 """Resolves a partial load balancer name, and distinguishes names from endpoints. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 lazy from difflib import SequenceMatcher
 

@@ -1,20 +1,15 @@
 """One-line summaries of successful Raft membership commands, for users at a terminal."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.quorum import majority
 from dnslbctl.client import Client, Deadline, Failed
 from dnslbctl.state.quorum import voters_of
 from dnslbctl.text.output import count
+lazy from dnslb.api import messages
 
-if TYPE_CHECKING:
-    from dnslb.api import messages
-
-    MembersById = Mapping[str, messages.Member]
+type MembersById = Mapping[str, messages.Member]
 
 CATCH_UP_TIMEOUT_S = 1.0
 """How long to wait for the member list to show a change; a follower learns of it a bit later."""

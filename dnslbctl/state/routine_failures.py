@@ -1,16 +1,12 @@
 """Finds the failures of servers that began no incident, such as routine failovers. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from dnslb.api.codec import from_time
 from dnslb.api.server_names import group_by_server, server_list
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 FAILURES_MAX = 10
 _SAME_START_S = 45.0

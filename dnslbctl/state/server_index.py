@@ -4,11 +4,8 @@ The index is built on first use, and a server is summed up again only after one 
 changed. A console that shows no servers therefore pays nothing for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.server_names import (
@@ -23,10 +20,8 @@ from dnslb.api.servers import (
     summarize_server,
     with_stop_advice,
 )
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
-    from dnslbctl.state.balancer_model import BalancerModel, EndpointRow
+lazy from dnslb.api import messages
+lazy from dnslbctl.state.balancer_model import BalancerModel, EndpointRow
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,16 +1,11 @@
 """Merges the entries that one override command has for each address and name. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.api.server_names import server_list
 from dnslbctl.text.display_terms import override_target
 from dnslbctl.text.output import count
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 
 def overrides_by_server(

@@ -1,9 +1,6 @@
 """Failover times, and withdrawn addresses that resolvers may still have cached. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.server_names import (
@@ -11,9 +8,7 @@ from dnslb.api.server_names import (
     server_list,
 )
 from dnslbctl.text.output import format_time_left, record_value, sanitize
-
-if TYPE_CHECKING:
-    from dnslb.api import messages
+lazy from dnslb.api import messages
 
 FAILOVER_SAMPLES_MAX = 15
 

@@ -1,7 +1,5 @@
 """Converts between the daemon's UTC and this machine's time zone, for ``--local``."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, time, timedelta
 

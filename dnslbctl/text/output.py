@@ -4,8 +4,6 @@ Untrusted text is escaped. Symbols and words carry the meaning, so colour is opt
 are never truncated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 lazy from unicodedata import combining, east_asian_width
@@ -14,10 +12,10 @@ from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS, and_more, plural
 from dnslbctl.text.local_time import to_local
 
-Span = tuple[str, str]
+type Span = tuple[str, str]
 """A piece of text and its tone, which is a semantic style name such as "bad" or "dim"."""
-Line = Sequence[Span]
-Cell = str | Span
+type Line = Sequence[Span]
+type Cell = str | Span
 
 _ANSI_CODES = {
     "ok": "32",

@@ -1,7 +1,5 @@
 """Sparklines: short histories with one character per value, the newest on the right. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 _BARS = "▁▂▃▄▅▆▇█"

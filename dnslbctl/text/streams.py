@@ -1,7 +1,5 @@
 """Writing to the standard streams, including when they are closed or cannot be written."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The description and the examples that `dnslbctl COMMAND --help` prints for each command."""
 
-from __future__ import annotations
-
 _PARTIAL_NAME_HELP = (
     "NAME can be a load balancer's full name or any unique part of it. SERVER is a name from "
     "[servers], or an address."

@@ -4,8 +4,6 @@ Usage errors are reported before anything is sent, in the format of the Go rafta
 scripts expect.
 """
 
-from __future__ import annotations
-
 COMMANDS: dict[str, tuple[str, ...]] = {
     "add_nonvoter": ("id", "address", "previous_index"),
     "add_voter": ("id", "address", "previous_index"),

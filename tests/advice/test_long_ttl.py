@@ -1,7 +1,5 @@
 """A long TTL is reported only if the provider imposes it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.advice.long_ttl import long_ttl

@@ -1,7 +1,5 @@
 """The advice for checks that miss the application, and the unique query that it recommends."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.advice.response_origin import PassingCheck, summarize_origins

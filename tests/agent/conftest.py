@@ -1,7 +1,5 @@
 """The fixture that starts an agent on scripted upstreams."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An upstream client with each kind of certificate, and TLS servers with scripted responses."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path

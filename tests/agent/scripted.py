@@ -1,7 +1,5 @@
 """Scripted upstreams and a scripted health source, in memory and on trio's clock."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Callable
@@ -176,5 +174,5 @@ def resolved_upstream_for(session: UpstreamSession) -> UpstreamSessionGroup:
     )
 
 
-StartAgent = Callable[..., Any]
+type StartAgent = Callable[..., Any]
 """Starts an agent on the given upstreams; returns its `AgentHarness`."""

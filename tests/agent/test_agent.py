@@ -1,7 +1,5 @@
 """The agent's loops with one upstream and a mock clock: when it posts, and what."""
 
-from __future__ import annotations
-
 import json
 import logging
 

@@ -1,7 +1,5 @@
 """A complete agent, with its prober and client, reports to our receiver and to a Go healthd."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

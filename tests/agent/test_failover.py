@@ -1,7 +1,5 @@
 """Which upstream the agent posts to, and how often it retries, when upstreams fail or are slow."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """In mode "all", the agent posts to every address of a name, and follows changes in DNS."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The agent as a process: exit codes, messages, and clean shutdown on signals."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

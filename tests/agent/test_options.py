@@ -1,7 +1,5 @@
 """The agent accepts every spelling of healthagent's flags, and reports all errors at once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

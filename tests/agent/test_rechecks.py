@@ -1,7 +1,5 @@
 """An agent's long poll for recheck requests."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

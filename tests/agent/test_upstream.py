@@ -1,7 +1,5 @@
 """The agent's client against real TLS servers on loopback: its requests and error messages."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A certificate that the agent or its upstream rejects is reported with the reason."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The catalogue of alerts, and its reference page. Run this module to regenerate the page."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path
@@ -50,7 +48,7 @@ NOTICES_HEADER = """## Info alerts
 
 These appear in `dnslbctl status`, and send no notification.
 """
-Table = dict[str, Any]
+type Table = dict[str, Any]
 RUNBOOKS_BY_SECTION = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
 RUNBOOKS = [item for section in RUNBOOKS_BY_SECTION.values() for item in section.items()]
 TEXT_KEYS = {"impact", "confirm", "then"}

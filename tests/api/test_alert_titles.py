@@ -1,7 +1,5 @@
 """An alert's subject is shown only where it adds something."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.alert_titles import alert_label, display_subject, outage_subject

@@ -1,7 +1,5 @@
 """Size-limited JSON decoding, and timestamp conversion compared with datetime."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta, timezone
 

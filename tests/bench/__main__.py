@@ -1,7 +1,5 @@
 """The command line of tests/bench/run."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

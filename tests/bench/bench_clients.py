@@ -4,8 +4,6 @@ It needs root, and takes about 90 s. Everything runs in private network, mount a
 so no packet leaves and no process survives. docs/internals/measurements.md describes the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

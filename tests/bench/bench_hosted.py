@@ -8,8 +8,6 @@ The simulations enforce the documented limits on API calls, and delay each call.
 has its own daemon, account and servers. They start together, and then take turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import statistics

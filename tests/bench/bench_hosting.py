@@ -17,8 +17,6 @@ Each change is timed at the primary, and then at the secondary. CPU and memory a
 busiest member, without BIND. No row should page.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket
@@ -66,7 +64,7 @@ IDLE_S = 20.0
 HEALTHY_WAIT_S_MAX = 1800.0
 
 
-Address = tuple[str, int]
+type Address = tuple[str, int]
 
 
 class DnslbOnSite:

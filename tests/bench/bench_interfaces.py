@@ -24,8 +24,6 @@ meanwhile. In a cluster, commands go to the leader, and the daemon's CPU time is
 members. The releases take turns, so that other load affects them alike.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack

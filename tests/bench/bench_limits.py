@@ -8,8 +8,6 @@ One instance publishes new names in zone files. Their endpoints are not checked;
     both    each zone has five names with two addresses
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -4,8 +4,6 @@ All programs check the same endpoints on loopback at the same time. One that is 
 left out. As root, the benchmark has its own network namespace, and also measures silent hosts.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator, Sequence
 from itertools import cycle

@@ -13,8 +13,6 @@ The key exchange dominates an HTTPS check, and OpenSSL's configuration selects i
 for HTTPS is a loop with blocking sockets.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os
@@ -50,7 +48,7 @@ HTTPS_RATE_DIVISOR = 10
 SERVER_NAME = "www.example.org"
 WARM_UP_S = 2.5
 BATCH_SIZE = 50
-Protocol = Literal["tcp", "http"]
+type Protocol = Literal["tcp", "http"]
 
 LISTENER_SCRIPT = r"""
 import socket, sys

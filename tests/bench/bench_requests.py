@@ -9,8 +9,6 @@ the log of one of its three nginx servers, so they omit port checks. The columns
     recovery     it works again, until 20 s after it is back in all names
 """
 
-from __future__ import annotations
-
 import argparse
 import bisect
 import time

@@ -8,8 +8,6 @@ Each instance is stopped for the rest of every 100 ms once it has used its share
 container's CPU limit. That takes signals instead of a cgroup, so it needs no privileges.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import statistics

@@ -7,8 +7,6 @@ A benchmark is a module ``bench_NAME.py``. Its docstring is its help, and it def
 - ``run(options)``, which yields its results as `tests.bench.output.Table` objects.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Limits processes to a share of a core, as a container does, but with signals."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Validates the benchmarks' options."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 

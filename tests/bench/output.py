@@ -1,7 +1,5 @@
 """The benchmarks' results, as text or Markdown."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The options --names and --zones, which select the sizes of an installation."""
 
-from __future__ import annotations
-
 import argparse
 from typing import NamedTuple
 

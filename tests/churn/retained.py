@@ -3,8 +3,6 @@
 The output is JSON, with the counts after half of the rounds and after all of them.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import sys

@@ -1,7 +1,5 @@
 """Runs the churn on real instances in simulated time, which needs a process of its own."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from pathlib import Path

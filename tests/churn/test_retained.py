@@ -1,7 +1,5 @@
 """What dnslb keeps in memory follows its state, and not its history."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -4,8 +4,6 @@ Thirty rounds are one busy hour: 90 failures, 60 changed addresses, 30 new names
 ``delete-after``, 20 drains, 15 reloads and 12 leader transfers. No name or address returns.
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,7 +23,7 @@ _PREVIEW_ROUNDS = 2
 _DELETION_ROUNDS = 3
 """How many rounds after its last one a preview's records must be gone."""
 
-Request = Callable[[str, str, object], Awaitable[tuple[int, Any]]]
+type Request = Callable[[str, str, object], Awaitable[tuple[int, Any]]]
 """Sends a path and a body to a member's control API, and returns the status and the response."""
 
 

@@ -7,8 +7,6 @@ standard error. The text above the first command line is that file's ``dnslb.tom
 No command line here may reach the network.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """``dnslb check`` and ``init`` slow down for a limiter, and do not blame the websites."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Command dispatch, help and version; every error prints one message and exits with 1."""
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys
@@ -21,7 +19,7 @@ from dnslb.daemon import process
 from dnslb.errors import LocalError
 
 REPO_ROOT = Path(__file__).resolve().parents[2]
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,5 @@
 """``dnslb notify test`` sends a test alert, and leaves no incident open at the receiver."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import AsyncMock
 

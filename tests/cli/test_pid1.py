@@ -1,7 +1,5 @@
 """As PID 1 in a container, dnslb forwards signals, passes on the exit code and reaps orphans."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

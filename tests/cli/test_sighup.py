@@ -1,7 +1,5 @@
 """SIGHUP never terminates the daemon, from its first import to its exit."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

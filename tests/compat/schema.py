@@ -6,8 +6,6 @@ moved. `schemas` holds the facts that have been published. To add the new ones, 
     .venv-tests/bin/python -m tests.compat.schema
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Mapping
 from pathlib import Path

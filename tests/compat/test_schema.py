@@ -1,7 +1,5 @@
 """The stored and wire formats that derive from field names may only grow."""
 
-from __future__ import annotations
-
 import ast
 from dataclasses import make_dataclass
 from typing import Literal, NamedTuple

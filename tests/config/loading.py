@@ -3,8 +3,6 @@
 The machine's own environment is never used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Renders the tables of settings in `docs/reference/configuration.md`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

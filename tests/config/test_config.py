@@ -1,7 +1,5 @@
 """Loading a whole configuration: precedence, defaults, collected errors and derived values."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

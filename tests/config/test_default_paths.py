@@ -1,7 +1,5 @@
 """The socket and the state directory default to the first usable path of a short list."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Any input yields a `Config` or a list of error messages that contain no secret."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The programs, files and packages that a configuration needs on its host."""
 
-from __future__ import annotations
-
 import importlib.util
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The TSIG key file is read with the configuration, and loose permissions are reported."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -32,7 +30,7 @@ def write_key_file(tmp_path: Path) -> Callable[[str, int], Path]:
     return write_key_file
 
 
-KeyFileWriter = Callable[..., Path]
+type KeyFileWriter = Callable[..., Path]
 
 
 def test_the_key_is_read_with_the_configuration(

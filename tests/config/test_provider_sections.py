@@ -1,7 +1,5 @@
 """A provider's settings class is all that the configuration needs to know about it."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

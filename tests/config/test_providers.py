@@ -1,7 +1,5 @@
 """The ``[provider.NAME]`` tables. For shared zones, see `tables/test_split_horizon.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 The commands in the recipes produce files that dnslb can read.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

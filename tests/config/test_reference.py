@@ -3,8 +3,6 @@
 python -m tests.config.test_reference
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

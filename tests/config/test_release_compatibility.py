@@ -1,7 +1,5 @@
 """A configuration for release 0.1.0, with all of its keys, is accepted unchanged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which configuration changes need a restart, and which take effect on reload."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

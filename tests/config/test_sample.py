@@ -1,7 +1,5 @@
 """The sample configuration is valid, also with each of its commented alternatives enabled."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

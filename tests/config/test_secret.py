@@ -1,7 +1,5 @@
 """Only `reveal` returns a secret, and no error message contains one."""
 
-from __future__ import annotations
-
 import copy
 import io
 import json

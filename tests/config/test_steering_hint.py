@@ -1,7 +1,5 @@
 """`dnslb check` points to the guide when a configuration asks for weights or geographic routing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

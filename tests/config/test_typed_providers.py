@@ -1,7 +1,5 @@
 """The errors for provider settings, as newcomers type them, show a correction that loads."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

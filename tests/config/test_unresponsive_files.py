@@ -1,7 +1,5 @@
 """A file whose read hangs is reported as a configuration error, within a bounded time."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rules that span several configuration values, each with invalid and valid examples."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The AutoDNS provider and its double, set up for the conformance suites."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

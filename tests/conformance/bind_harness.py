@@ -1,7 +1,5 @@
 """A provider and a real BIND or Knot, set up for the conformance suites."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import dns.update

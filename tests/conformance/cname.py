@@ -4,8 +4,6 @@ A provider's test class derives from `CnameSuite`, with the same fixture ``provi
 `ProviderSuite`. The harness's ``edit`` must also accept CNAME and TXT records.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import PlanRefused, ProviderConflict

@@ -3,8 +3,6 @@
 The controller runs in simulated time, and its reads and writes go to the provider of a harness.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import (

@@ -4,8 +4,6 @@ A provider's test class derives from `FenceSuite`, with the same fixture ``provi
 `provider.ProviderSuite`. Its zone example.org must hold the marker `TOKEN`.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import pytest

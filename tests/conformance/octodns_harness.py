@@ -1,7 +1,5 @@
 """The octoDNS provider with YAML zones or a real BIND, set up for the conformance suites."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The PowerDNS provider and a real server, set up for the conformance suites."""
 
-from __future__ import annotations
-
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService

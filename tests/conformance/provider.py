@@ -5,8 +5,6 @@ The zone example.org must hold RECORDS and some unmanaged records, and sub.examp
 separate zone. A backend that cannot support one of these operations is not suitable as a provider.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 

@@ -5,8 +5,6 @@ those of every hosted API. Besides ``provider_harness``, it needs the fixture ``
 `FakeHostedApi`, or one of the classes in `zone_services`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections.abc import Sequence

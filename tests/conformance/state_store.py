@@ -3,8 +3,6 @@
 A harness opens successive stores on the same storage, as restarts do.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Protocol

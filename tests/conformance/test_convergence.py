@@ -1,7 +1,5 @@
 """Writes converge with every provider, and none overrides a wildcard without approval."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The AutoDNS provider passes the conformance suites, over real sockets and on a mock clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import ProviderError

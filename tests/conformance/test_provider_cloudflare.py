@@ -1,7 +1,5 @@
 """The Cloudflare provider passes the conformance suites, against the double of its API."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.election.lease import FencingToken

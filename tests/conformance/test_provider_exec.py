@@ -2,8 +2,6 @@
 files, and with the example scripts: a hosts file, lexicon against PowerDNS, nsupdate against BIND.
 """
 
-from __future__ import annotations
-
 import base64
 import importlib.util
 import re

@@ -1,7 +1,5 @@
 """The zone file provider passes the conformance suites."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 By default, only the tests that depend on the class or its adapter run; --long runs all.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The in-memory provider passes the conformance suites."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import ProviderTemporary

@@ -4,8 +4,6 @@ Each pass starts a process. Tests that do not depend on the class (zone lookup, 
 taking the marker) run only with YAML; --long also runs them with BIND.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

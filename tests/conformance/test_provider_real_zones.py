@@ -3,8 +3,6 @@
 `test_provider_hosted.py` has the general suites for Cloudflare and Route 53.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The RFC 2136 provider passes the conformance suites, against a real BIND."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

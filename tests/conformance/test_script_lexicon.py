@@ -4,8 +4,6 @@ The script runs in this process, where its requests reach only the double. `test
 runs it as a program, against PowerDNS.
 """
 
-from __future__ import annotations
-
 import importlib
 import io
 import json

@@ -1,7 +1,5 @@
 """The state file passes the conformance suite for state stores."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ConfigMap store passes the conformance suite for state stores."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The Raft store passes the conformance suite for state stores, with one member and with two."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The zone file provider, set up for the conformance suites."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

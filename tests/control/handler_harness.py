@@ -1,7 +1,5 @@
 """Sample state and a fixed clock for calling the control API's handlers directly."""
 
-from __future__ import annotations
-
 import os
 
 from dnslb.model.current_time import Now

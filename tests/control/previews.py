@@ -1,7 +1,5 @@
 """Computes the daemon's command previews without running a daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.api import messages

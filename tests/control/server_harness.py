@@ -1,7 +1,5 @@
 """Runs the control server on a Unix socket."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

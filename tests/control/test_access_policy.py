@@ -1,7 +1,5 @@
 """Which requests each role may make over the network."""
 
-from __future__ import annotations
-
 import json
 
 import pytest
@@ -26,7 +24,7 @@ STATUS = ("GET", "/v1/status", b"")
 SYNC_REQUEST = ("POST", "/v1/commands", b'{"kind":"sync"}')
 LEADER_REQUEST = ("POST", "/v1/raft", b'{"command":"leader"}')
 REMOVE_REQUEST = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]}')
-RequestSpec = tuple[str, str, bytes]
+type RequestSpec = tuple[str, str, bytes]
 
 
 def request(spec: RequestSpec, peer: PeerIdentity) -> ServerRequest:

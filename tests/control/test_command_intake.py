@@ -1,7 +1,5 @@
 """A command is stamped on arrival, and dropped if its client has gone."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An event that stands for many names lists them, so that the filter for a name is exact."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.history.events import event_filter

@@ -1,7 +1,5 @@
 """Each route's response to valid and invalid requests, tested without sockets."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import AsyncGenerator

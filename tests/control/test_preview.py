@@ -1,7 +1,5 @@
 """Compares command previews with golden/previews.txt; `DNSLB_GOLDEN=write` regenerates it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What ``probe`` reports for a server that has several checks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.control.probe import CHECKS_MAX, probe_endpoints

@@ -1,7 +1,5 @@
 """On a shared port, a remote client of the control API cannot affect other clients."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

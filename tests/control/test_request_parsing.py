@@ -1,7 +1,5 @@
 """Request bodies and queries are accepted whole, or rejected with an error that names the key."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

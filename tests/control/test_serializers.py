@@ -1,7 +1,5 @@
 """The control API's JSON shapes, including ages and votes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

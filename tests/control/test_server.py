@@ -1,7 +1,5 @@
 """The daemon's control socket, with real sockets, clients and processes."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The history of servers and incidents, as the control API derives it from the journal."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.codec import to_time

@@ -1,7 +1,5 @@
 """A report of ``dnslb steer`` is validated, and reaches the leader."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """A reader of the watch stream converges on the latest state, whatever the order of events."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """`why` for the present and for a past time reports only what is still known."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """`why` explains refused declarations, and does not vouch for those that dnslb cannot confirm."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

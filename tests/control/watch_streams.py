@@ -1,7 +1,5 @@
 """Builds the states that a watch stream sends, and reads the stream as a client does."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, field, replace

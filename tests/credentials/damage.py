@@ -1,7 +1,5 @@
 """Damages a file with credentials, and searches output for parts of its secret."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """The table of the files that hold credentials, with the code that loads and uses each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """No error quotes a file with credentials, and a replaced one is used without a failure."""
 
-from __future__ import annotations
-
 import logging
 import random
 import traceback

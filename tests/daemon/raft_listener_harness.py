@@ -1,7 +1,5 @@
 """Runs one member's Raft listener, and connects to it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Sample values for the daemon's tests: a plan, a lease, a report and an event collector."""
 
-from __future__ import annotations
-
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.monitor_list import MonitorList

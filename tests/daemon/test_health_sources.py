@@ -1,7 +1,5 @@
 """The built-in checks run while this instance is one of the agents."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from unittest import mock

@@ -1,7 +1,5 @@
 """When the last IPv6 address of a priority begins to fail, its IPv4 addresses are checked too."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The controller learns when another instance begins or ceases to lead."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Old garbage and cached history are released once the process has grown."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

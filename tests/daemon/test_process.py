@@ -1,7 +1,5 @@
 """A process exits on a stop signal, even if its event loop hangs or its log is not being read."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Building a provider and its related objects from the provider's name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

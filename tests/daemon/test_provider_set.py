@@ -1,7 +1,5 @@
 """The name servers that each open provider's verifier queries, and what it reports about them."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A gRPC client at the Raft port, such as the Go `raftadmin`, is explained in the log."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Raft listener authenticates members by certificate, and operators by role."""
 
-from __future__ import annotations
-
 import logging
 import os
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What /readyz reports for an instance that starts with an invalid load balancer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

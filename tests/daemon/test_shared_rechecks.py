@@ -1,7 +1,5 @@
 """Agents share failures, so all of them recheck an endpoint as soon as one sees it fail."""
 
-from __future__ import annotations
-
 import random
 import statistics
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What an instance stores for its next process when it stops."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

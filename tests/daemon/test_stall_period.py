@@ -1,7 +1,5 @@
 """The daemon measures short event loop stalls only where they could shorten `down-after`."""
 
-from __future__ import annotations
-
 from dnslb.daemon.assembly.parts import _stall_period_s
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.votes.health import STALL_THRESHOLD_S

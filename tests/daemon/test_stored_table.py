@@ -1,7 +1,5 @@
 """Saving a table of the stored state: retries, concurrent saves, and the loss of the lease."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """The status line for `systemctl status`, worst problem first, and the readiness notification."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Servers with auto-detected checks, and the agents' reports of their responses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived
@@ -24,7 +22,7 @@ UNTRUSTED = "untrusted "
 """Precedes an https response whose certificate covers the name, but is rejected."""
 OTHER_NAME = "other name "
 """Precedes an https response whose certificate is for another name."""
-ResponsesByHost = Mapping[str, tuple[str, str]]
+type ResponsesByHost = Mapping[str, tuple[str, str]]
 
 
 def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:

@@ -3,8 +3,6 @@
 It executes actions at once, unless a test defers them. Nothing sleeps and nothing is random.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace

@@ -4,8 +4,6 @@ Reads, writes, commits and zone lookups wait in queues like the daemon's (one pl
 newer one replaces), so that events can overtake each other as they do in production.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Names whose primary and standby each have an IPv4 and an IPv6 address."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

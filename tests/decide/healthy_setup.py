@@ -1,7 +1,5 @@
 """A simulated controller that publishes three healthy endpoints."""
 
-from __future__ import annotations
-
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME = "www.example.org"

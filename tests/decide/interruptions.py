@@ -1,7 +1,5 @@
 """Steps for tests that interrupt a simulated controller, and check what it remembers."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import SettingsChanged
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

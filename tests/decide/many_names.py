@@ -1,7 +1,5 @@
 """A controller with more names than it evaluates in one pass."""
 
-from __future__ import annotations
-
 from dnslb.decide.status.pacing import FEW_NAMES_MAX
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

@@ -1,7 +1,5 @@
 """Builds overrides as earlier releases stored them, and migrates them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import structs, to_builtins

@@ -3,8 +3,6 @@
 The oracle counts votes itself, and shares no code with the controller.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """A controller whose names all use the same three servers."""
 
-from __future__ import annotations
-
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

@@ -1,7 +1,5 @@
 """The controller's contract with the event loop: deadlines advance, and it becomes idle."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

@@ -1,7 +1,5 @@
 """A pass hands over its commits and writes before it builds the status."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

@@ -1,7 +1,5 @@
 """The fencing rules of `leadership.md` 2.1 to 2.3 and 3.1: the marker is taken before any write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """When an instance maintains the monitor list, and when it leaves that to the leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import (

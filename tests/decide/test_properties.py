@@ -4,8 +4,6 @@ All vote vectors for up to seven agents are enumerated. Hypothesis generates the
 the same ones in each run.
 """
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 Each seed gives the same sequence in every run. A failure prints its seed and its events.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.random_walk import RandomWalk

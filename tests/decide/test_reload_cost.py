@@ -1,7 +1,5 @@
 """A reload leaves no equal copies behind that later passes would compare in depth."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """What dnslb knows ends only with evidence or at a stated expiry (`safety.md`, "Principles")."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

@@ -1,7 +1,5 @@
 """The safety rules 2.4, 3.x and 4.x. Each test's docstring gives the number of its rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

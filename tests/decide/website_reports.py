@@ -1,7 +1,5 @@
 """Feeds a controller the reports of agents that have checked only some of its websites."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived
@@ -9,7 +7,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim
 
-Results = Mapping[tuple[str, str | None, int], Reason | None]
+type Results = Mapping[tuple[str, str | None, int], Reason | None]
 """The failure, or None for a pass, by address, name and port. A port check has no name."""
 
 

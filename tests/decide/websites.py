@@ -1,7 +1,5 @@
 """Websites on three named dual-stack servers, each of which can fail by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks rendered objects against the real API server: schema, validation and pod admission."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Iterable

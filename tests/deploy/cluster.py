@@ -4,8 +4,6 @@ The real programs talk to the real API server, in the test's namespace instead o
 adds what controllers and kubelets would do, as far as the guides need it.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """The network and web servers of a cluster that follows the systemd guide."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

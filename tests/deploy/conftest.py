@@ -1,7 +1,5 @@
 """Fixtures of the deployment tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -13,8 +11,8 @@ from tests.deploy.sandbox import Sandbox, require_sandbox
 from tests.deploy.virtual_network import VirtualSwitch
 from tests.programs import require_program
 
-SandboxFactory = Callable[..., Sandbox]
-HostFactory = Callable[..., dict[str, SystemdHost]]
+type SandboxFactory = Callable[..., Sandbox]
+type HostFactory = Callable[..., dict[str, SystemdHost]]
 
 
 @pytest.fixture

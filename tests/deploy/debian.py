@@ -1,7 +1,5 @@
 """Builds Debian's packages of dnslb, with the libraries that the tests run with."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

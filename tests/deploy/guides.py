@@ -3,8 +3,6 @@
 ``kubectl``, ``helm`` and others are stubs that call the test over a socket.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -43,7 +41,7 @@ class ProgramResult(NamedTuple):
     stderr: str = ""
 
 
-ProgramStub = Callable[[list[str], Path, str], ProgramResult]
+type ProgramStub = Callable[[list[str], Path, str], ProgramResult]
 """A stub for a program, called with its arguments, working directory and standard input."""
 NETWORK_PROGRAMS = ("curl", "docker", "helm", "kubectl", "podman", "scp", "ssh", "wget")
 """Programs that would contact other machines; they fail unless the test provides a stub."""

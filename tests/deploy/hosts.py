@@ -4,8 +4,6 @@ Each boots systemd in a container with this machine's /usr, so a unit's restrict
 Programs that would need other machines have stubs in /stand-ins, which is first in PATH.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ Each pod is a sandbox. Its readiness probe sets the condition that a rolling upd
 its object is deleted once its process has exited. A container that fails is not restarted.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor

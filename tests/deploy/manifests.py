@@ -3,8 +3,6 @@
 Also derives a pod's command line, environment and mounts, as a kubelet does.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import subprocess
@@ -22,7 +20,7 @@ CHART_DIR = ROOT / "docs/deploy/helm/dnslb"
 PREVIOUS_CHART = ROOT / f"tests/deploy/charts/dnslb-{PREVIOUS_RELEASE}.tgz"
 """The chart of the previous release, made by `helm package`."""
 DEPLOYMENT_MODES = ("raft", "raft-with-agents", "lease")
-Manifest = dict[str, Any]
+type Manifest = dict[str, Any]
 _ENV_REFERENCE_PATTERN = re.compile(r"\$\((\w+)\)")
 
 

@@ -1,7 +1,5 @@
 """Helpers for tests of the manual: its anchors and metrics, and that an installation has it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs pods as sandboxes, each with its manifest's mounts and its own address."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -27,7 +25,7 @@ from tests.patience import WAIT_TIMEOUT_S
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)
 """The image's entry point, which is on its PATH."""
 PROBE_KEYS = ("startupProbe", "readinessProbe", "livenessProbe")
-ContentsByFileName = Mapping[str, bytes]
+type ContentsByFileName = Mapping[str, bytes]
 
 
 class RunningPod:

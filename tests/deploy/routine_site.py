@@ -1,7 +1,5 @@
 """The hosts, name server, web servers and alert receiver of the page "Routine tasks"."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator, Mapping

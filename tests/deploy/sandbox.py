@@ -7,8 +7,6 @@ their command lines run unchanged. Creating the namespaces needs root.
 Any further restrictions of a container runtime or of systemd are not tested here.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -3,8 +3,6 @@
 It reads continuously, as systemd does, because Linux queues only ten messages.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from pathlib import Path

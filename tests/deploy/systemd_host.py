@@ -1,7 +1,5 @@
 """The systemd guide, and the certificates of a single host that follows it."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

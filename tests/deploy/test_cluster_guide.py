@@ -3,8 +3,6 @@
 One of the hosts starts as a single instance.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Lints the Containerfile, runs its entry point, and builds the image where that is possible."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -34,7 +32,7 @@ IGNORE_FILE = CONTAINERFILE.with_name("Containerfile.dockerignore")
 PIP_VARIABLE_PATTERN = re.compile(r"(?i)pip_|https?_proxy$|no_proxy$")
 BASE_IMAGE_TAG = "localhost/dnslb-test-base"
 
-Instruction = tuple[str, str]
+type Instruction = tuple[str, str]
 
 
 def parse_stages() -> list[list[Instruction]]:

@@ -1,7 +1,5 @@
 """The Debian package on a host: installed by its guide, upgraded and removed."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The manual's dnsmasq setup and ping checks, under the shipped units in a real systemd."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

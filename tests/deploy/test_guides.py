@@ -1,7 +1,5 @@
 """Runs the guides in docs/deploy from the first command to the last, as a reader would."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

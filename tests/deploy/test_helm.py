@@ -1,7 +1,5 @@
 """The Helm chart renders the same objects as the plain manifests, and each value works."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -1,7 +1,5 @@
 """A pod of the chart sends alerts to a URL from its Secret, as the guide describes."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The chart's access for ``k8s://`` sources, tested with dnslb's requests on a real API server."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 

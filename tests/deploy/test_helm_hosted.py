@@ -1,7 +1,5 @@
 """The chart passes credentials for Cloudflare and Route 53 as its guide describes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The chart installed and upgraded by Helm on a real API server, alone and as a dependency."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

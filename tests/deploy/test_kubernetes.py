@@ -1,7 +1,5 @@
 """The manifests against a real API server, and the permissions of their pods."""
 
-from __future__ import annotations
-
 import copy
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The wheel includes the manual, and ``dnslb --help`` shows where it is."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

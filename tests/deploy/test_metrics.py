@@ -1,7 +1,5 @@
 """The alert rules pass promtool, and they and the dashboard use only metrics that exist."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -48,7 +46,7 @@ LABELS_BY_EXTERNAL_METRIC = {
 # These exist only with their subject: a cluster, a lag, a failure, no server to query.
 CONDITIONAL_METRICS = frozenset({"dnslb_term"})
 
-NamedQuery = tuple[str, str]
+type NamedQuery = tuple[str, str]
 _STRING_PATTERN = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SELECTOR_PATTERN = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
 _GROUPING_PATTERN = re.compile(r"\b(?:by|on|without|ignoring|group_left)\s*\(([^)]*)\)")

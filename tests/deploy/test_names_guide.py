@@ -1,7 +1,5 @@
 """Runs the examples of the guide to discovered names, with local paths and ports."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

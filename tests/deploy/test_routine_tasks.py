@@ -3,8 +3,6 @@
 It starts with the previous release's Debian package. A drill follows each step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple

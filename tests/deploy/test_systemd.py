@@ -1,7 +1,5 @@
 """The units pass systemd's verification, and allow dnslb to do its work."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

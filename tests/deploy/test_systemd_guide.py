@@ -3,8 +3,6 @@
 Its three members are then upgraded, following the upgrade guide.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor

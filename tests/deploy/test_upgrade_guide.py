@@ -2,8 +2,6 @@
 installed by the systemd guide.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

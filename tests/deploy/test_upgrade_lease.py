@@ -1,7 +1,5 @@
 """The Deployment's rolling update upgrades the previous release, and the manual rolls it back."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The StatefulSet's rolling update upgrades a Raft cluster of the previous release."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.deploy.upgrade_site import NEW_TAG, UpgradeSite, site

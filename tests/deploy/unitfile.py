@@ -3,8 +3,6 @@
 It does not validate the file; `systemd-analyze verify` does.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

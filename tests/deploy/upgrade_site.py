@@ -3,8 +3,6 @@
 The API server, its workload controllers, Helm, kubectl, BIND and the daemons are real.
 """
 
-from __future__ import annotations
-
 import compileall
 import json
 import py_compile
@@ -35,9 +33,9 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 from tests.system.upgrades.steps import ips_from_octets, stable_override_fields
 
-Installer = Literal["helm", "kubernetes"]
+type Installer = Literal["helm", "kubernetes"]
 """The chart or the plain manifests, by their directory in docs/deploy."""
-Election = Literal["lease", "raft"]
+type Election = Literal["lease", "raft"]
 
 OLD_TAG, NEW_TAG = PREVIOUS_RELEASE, "new"
 WWW = f"www.{ZONE}"

@@ -3,8 +3,6 @@
 It is a bridge in its own namespace, from which a test sees the pods as a kubelet does.
 """
 
-from __future__ import annotations
-
 import subprocess
 from http.client import HTTPConnection
 

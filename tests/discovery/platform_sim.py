@@ -1,7 +1,5 @@
 """Admission, the controller and the Events together, with clusters that the test controls."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import trio

@@ -1,7 +1,5 @@
 """Discovery from host names, SRV records and files: the controller's events, and the alerts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

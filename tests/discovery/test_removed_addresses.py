@@ -1,7 +1,5 @@
 """An address that is no longer declared stays in DNS while nothing else works."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.served_records import served_dns_message

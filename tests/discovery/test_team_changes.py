@@ -1,7 +1,5 @@
 """A team's ordinary changes page only if clients are affected (`votes.md` 3.19)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

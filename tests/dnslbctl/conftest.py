@@ -1,7 +1,5 @@
 """Fixtures of the network tests: a dnslbctl runner, and a member that it can reach."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 It runs in its own thread because dnslbctl blocks, so the tests are plain functions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The API serves a status that the test sets, and Raft connections are closed. Eac
 own thread, because dnslbctl blocks.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The values are plausible, but were not computed by the controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 

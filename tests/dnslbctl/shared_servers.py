@@ -1,7 +1,5 @@
 """A real controller in which three servers share many names, and two of them have failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

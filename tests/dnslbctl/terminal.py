@@ -1,7 +1,5 @@
 """Runs dnslbctl as a process on a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -1,7 +1,5 @@
 """Command-line conventions that users bring from other tools: short flags, help, suggestions."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """The client returns a complete response or raises an error, whatever the peer sends."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

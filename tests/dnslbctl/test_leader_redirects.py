@@ -1,7 +1,5 @@
 """Which members dnslbctl contacts, which redirects it follows, and which it does not trust."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

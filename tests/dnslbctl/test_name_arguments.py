@@ -1,7 +1,5 @@
 """How arguments select load balancers, addresses and endpoints."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """dnslbctl as a program: its output streams and exit codes, with pipes and terminals."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """The reference lists every command, option, route and key."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

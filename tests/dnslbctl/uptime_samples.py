@@ -1,7 +1,5 @@
 """A history of three servers: one failed, one was stopped while drained, and one stayed up."""
 
-from __future__ import annotations
-
 from dnslb.control.history.availability import HealthRecord
 
 

@@ -4,8 +4,6 @@ Overrides run in a real controller with the same endpoints, votes and overrides.
 change or released name cannot be rebuilt, so the results for those come from the status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.decide.steps import run_to_completion

@@ -4,8 +4,6 @@ It supports only the legacy format, and accepts only what the Go healthagent wou
 both accepted and rejected requests.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,8 +4,6 @@ It compares before it writes, and refuses what others refuse. A write happens wh
 instant, or not at all. Tests can inject the faults that real providers show.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace

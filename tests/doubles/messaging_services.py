@@ -7,8 +7,6 @@ Each parser names its sources. None has been compared with the live service, and
 wrong URL are only plausible.
 """
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """An in-memory monitor list, with a second writer besides the one under test."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A leader's discovery of names, with a store and a resolver that the test controls."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import trio

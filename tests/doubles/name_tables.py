@@ -1,7 +1,5 @@
 """Builds [discover] tables, and what their sources list."""
 
-from __future__ import annotations
-
 from dnslb.config.tables.endpoint_sources import read_sources
 from dnslb.decide.steps import run_to_completion
 from dnslb.discovery.names.admission import TableAdmission

@@ -3,8 +3,6 @@
 With one process, one signal crashes the server. That also limits it to 512 connections.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ It applies its plan RRset by RRset. ``fault`` names its faults or quirks, joined
 class has or could have each of them. It logs its calls in a neighbouring file.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -19,7 +17,7 @@ from octodns.provider.base import BaseProvider
 from octodns.record import Record
 
 NAME = "tests.doubles.octodns_shelf.Shelf"
-Zone = dict[str, dict[str, list[Any]]]
+type Zone = dict[str, dict[str, list[Any]]]
 
 
 class Shelf(BaseProvider):  # type: ignore[misc]

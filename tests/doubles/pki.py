@@ -1,7 +1,5 @@
 """Certificate authorities for tests, as PEM files that `dnslb.net.tls` reads."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -5,15 +5,13 @@ accepts bytes and never forwards them; "lie" responds to the next request from `
 closes the connection; "refuse" stops listening and closes open connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import cycle
 from typing import Literal
 
 import trio
 
-ProxyMode = Literal["pass", "hold", "lie", "refuse"]
+type ProxyMode = Literal["pass", "hold", "lie", "refuse"]
 HOST = "127.0.0.1"
 
 

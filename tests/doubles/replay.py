@@ -4,8 +4,6 @@ When the monitor list changes, each agent's newest report is delivered again aga
 with its age: no old report may look new.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ against the current records, as the API reference describes. moto stores, lists 
 To run it by hand: ``python -m tests.doubles.route53_moto --help``.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import hashlib

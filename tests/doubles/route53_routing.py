@@ -4,8 +4,6 @@ The fields, their order and their ranges come from botocore's model of the API. 
 those of the API reference for ResourceRecordSet, AliasTarget and ChangeResourceRecordSets.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 from xml.etree import ElementTree

@@ -3,8 +3,6 @@
 Unlike `memory_provider` it stores no records; it is for testing a provider's callers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

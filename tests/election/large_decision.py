@@ -1,7 +1,5 @@
 """A decision that touches every name of a large installation, for tests of the state stores."""
 
-from __future__ import annotations
-
 import random
 
 from dnslb.model.dns.records import RRsetKey

@@ -1,7 +1,5 @@
 """Sample changes to the stored state."""
 
-from __future__ import annotations
-
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Override, Pause
 from dnslb.model.state.decision_rows import (

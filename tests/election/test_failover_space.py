@@ -1,7 +1,5 @@
 """The stores reserve the space for a failover, or raise an alert (`leadership.md` 3.12)."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

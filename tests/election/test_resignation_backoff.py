@@ -1,7 +1,5 @@
 """When and for how long an instance gives up the right to write."""
 
-from __future__ import annotations
-
 from dnslb.election.resignation_backoff import (
     BACKOFF_S_MIN,
     PAUSE_S_MAX,

@@ -1,7 +1,5 @@
 """A single instance holds an unlimited lease, and locks its state directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After a crash at any byte, the two-slot file contains either the old or the new value."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """A state file that is deleted under a running instance is rewritten (`leadership.md` 3.12)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The local state file: a change takes effect only once durable, and it is never silently reset."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -19,8 +19,6 @@ per name. Old incidents went in without the fields that are derived when they ar
 ``daemon`` directories have files of running daemons.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

@@ -7,8 +7,6 @@ python -m tests.generated --real 1-3     # real processes and BIND, in a network
 python -m tests.generated --machines 1-9 # deploys and other work on machines
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import shlex

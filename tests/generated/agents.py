@@ -1,7 +1,5 @@
 """Runs real standalone agents, which report to the members over TLS on the in-memory network."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio
@@ -9,8 +7,8 @@ import trio
 from dnslb.agent.agent import HealthAgent, UpstreamSession
 from dnslb.agent.upstream import UpstreamClient
 from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
+from dnslb.daemon import source_factory
 from dnslb.net.tls import TlsFiles, client_context
-from dnslb.sources.prober import prober
 from tests.fake_clock import FakeClock
 from tests.generated.config_files import AGENT_PORT, member_address
 from tests.generated.expectations import AGENT_SYNC_INTERVAL_S
@@ -64,7 +62,7 @@ class StandaloneAgentRunner:
             f"https://{member_address(member)}:{AGENT_PORT}/"
             for member in member_ids[first_index:] + member_ids[:first_index]
         ]
-        agent_prober = prober.Prober(name, clock=clock)
+        agent_prober = source_factory.Prober(name, clock=clock)
         agent = HealthAgent(
             [
                 UpstreamSession(UpstreamClient(url, name, lambda: tls_context), interval_s=1)

@@ -5,8 +5,6 @@
 - ``false-alarm``: a critical alert has a cause at one of the names that it is about.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
@@ -33,9 +31,9 @@ FIRST_CHECKS_S = 5
 _NO_VOTES_KINDS = ("crash-loop", "gate-closed", "no-quorum-of-agents")
 """The alerts that report that dnslb would miss the failure of any name."""
 
-Alert = Mapping[str, Any]
+type Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
-ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed", "hidden"]
+type ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed", "hidden"]
 _PROBLEM_DESCRIPTIONS: dict[ProblemKind, str] = {
     "failed": "still returns the failed {}",
     "all-down": "returns only failed addresses",

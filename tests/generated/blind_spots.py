@@ -3,13 +3,11 @@
 A restart, a stall or a new check causes one. It pauses the time limits, and never restarts them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Literal
 
-Cause = Literal["stall", "checks", "inconclusive", "replica", "restart"]
+type Cause = Literal["stall", "checks", "inconclusive", "replica", "restart"]
 """With "restart", no process may have a majority that it has seen itself; this includes a name that
 is declared again. With "replica", a replica with a Lease is replaced while the other one runs.
 """

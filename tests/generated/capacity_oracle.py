@@ -7,8 +7,6 @@
 Only undisturbed stretches count, because a new process begins to count again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """The times that `docs/guides/health-checks.md` promises for the checks of one server."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.generated.ground_truth import Balancer, GroundTruth

@@ -1,7 +1,5 @@
 """Renders the files that an operator would write for the current state of a `GroundTruth`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

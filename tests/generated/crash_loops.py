@@ -1,7 +1,5 @@
 """Which members are in a crash loop, by the entry for ``crash-loop`` in the alert reference."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A table has one source of each kind that it needs: ingress, route, targets (a fi
 (Ingresses with priority 1). The selector of a Kubernetes source is ``KIND=DOMAIN``.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from pathlib import Path
@@ -16,7 +14,7 @@ from tests.generated.scenario import RIVAL_ADDRESS, TEAMS, Name, Scenario
 
 _MIXED_SOURCE_KINDS = ("ingress", "route", "targets")
 _GATEWAY_API_GROUP = "gateway.networking.k8s.io"
-Manifest = dict[str, Any]
+type Manifest = dict[str, Any]
 
 
 def source_kind_of(name: Name, entry: ServerEntry) -> str:

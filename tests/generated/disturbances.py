@@ -4,11 +4,8 @@ It strikes only between steps, and rests while the operator acts. Each kind repo
 costs: a blind spot, a lapse of the lease or a new leader. None restarts a time limit.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -18,9 +15,7 @@ from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, REPORT_MAX_AG
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer
 from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import HTTP_CHECKS, Step
-
-if TYPE_CHECKING:
-    from tests.generated.runner import ScenarioRunner
+lazy from tests.generated.runner import ScenarioRunner
 
 DURATION_S = 110
 """How long a disturbance recurs: longer than any time limit for a failure at its start."""

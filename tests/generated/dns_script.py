@@ -1,7 +1,5 @@
 """The command of the provider ``exec``, with injected faults, and without a process."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import trio

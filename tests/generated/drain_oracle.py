@@ -6,8 +6,6 @@
 - ``command``: a drain is refused, and a wait fails, only for a documented reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 

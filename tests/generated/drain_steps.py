@@ -1,9 +1,7 @@
 """The steps that issue and clear overrides, and that change the endpoints under them."""
 
-from __future__ import annotations
-
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 
@@ -14,9 +12,7 @@ from tests.generated.ground_truth import Balancer, ServerEntry
 from tests.generated.oracle import Violation
 from tests.generated.overrides import Override
 from tests.generated.scenario import Step
-
-if TYPE_CHECKING:
-    from tests.generated.runner import ScenarioRunner
+lazy from tests.generated.runner import ScenarioRunner
 
 CONFIG_SOURCES = ("static", "table", "cname")
 EDITABLE_SOURCES = (*CONFIG_SOURCES, "file", "targets", "srv")

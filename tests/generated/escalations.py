@@ -3,8 +3,6 @@
 That is the first half of rule 4 in `docs/internals/paging.md`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ After a change, dnslb needs time to notice it, so each address is *usable*, *unu
 uncertain. Each wait cites its row in the table of obstacles in `docs/internals/guard.md`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A file system that fills up, for the files that dnslb writes through `os` or SQLite."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

@@ -4,8 +4,6 @@ Each scenario uses only a few kinds of names and steps, chosen at random ("swarm
 many bugs need the same thing to happen several times, or need something else not to happen.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ The steps change it, the doubles act on it, and the oracle derives its expectati
 are seconds since the scenario began.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import defaultdict

@@ -3,8 +3,6 @@
 # The methods that judge events are optional.
 # ruff: noqa: B027
 
-from __future__ import annotations
-
 from abc import ABCMeta, abstractmethod
 from collections.abc import Collection, Sequence
 

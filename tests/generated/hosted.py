@@ -1,7 +1,5 @@
 """The HTTP APIs of Cloudflare and Route 53 on the in-memory network, with injected faults."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

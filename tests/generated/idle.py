@@ -5,8 +5,6 @@ output is JSON with the rates per second of each member. Checks and messages tak
 a real member is also woken by their responses.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import sys

@@ -13,8 +13,6 @@ dnslb's own links between alerts are trusted, except for outages, which it group
 `Escalations` follows the warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
@@ -48,7 +46,7 @@ _CLUSTER_KINDS = ("raft-", "kubernetes", "lease-", "state-", "resigned", "crash-
 _ZONELESS_KINDS = (*_CLUSTER_KINDS, "no-quorum-of-agents", "gate-closed", "all-down")
 """The prefixes of the kinds whose end dnslb can see without reading a zone."""
 
-Cause = tuple[object, ...]
+type Cause = tuple[object, ...]
 """Something that is wrong in the ground truth: a server, an override, or a provider's fault."""
 
 

@@ -1,7 +1,5 @@
 """Doubles for the parts of dnslb that use epoll or threads, which need real time."""
 
-from __future__ import annotations
-
 import errno
 import json
 import math

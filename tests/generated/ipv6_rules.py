@@ -1,7 +1,5 @@
 """The oracles' rules for the AAAA record of a dual-stack name (`keep_ipv6` in rule 4.3)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry

@@ -1,7 +1,5 @@
 """Makes a process that runs scenarios repeatable, and keeps it away from real services."""
 
-from __future__ import annotations
-
 import os
 import sys
 

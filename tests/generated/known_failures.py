@@ -3,8 +3,6 @@
 Only a majority for the address ends one, or ten minutes without checks (rule 4.15).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 It takes the arguments of `tests.generated`, but has no effect on the processes of ``--real``.
 """
 
-from __future__ import annotations
-
 import sys
 from unittest import mock
 

@@ -1,16 +1,12 @@
 """The steps that start and stop members, and move the leadership."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tests.generated.ground_truth import ProviderFaults
 from tests.generated.obstacles import Obstacle
 from tests.generated.oracle import Violation
 from tests.generated.scenario import Step
-
-if TYPE_CHECKING:
-    from tests.generated.runner import ScenarioRunner
+lazy from tests.generated.runner import ScenarioRunner
 
 FAST_POLL_S = 8
 """How long the status is read every second after the leader may have changed."""

@@ -14,8 +14,6 @@ namespace's name. So no act of a team is an obstacle for any other name, and a f
 prevents is ``stuck``; see `ObstacleTracker.record_guard_holds`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The primary accepts signed updates (RFC 2136) and transfers, and checks its upda
 the prerequisites, as BIND does.
 """
 
-from __future__ import annotations
-
 import hmac
 import socket
 import struct
@@ -38,7 +36,7 @@ from tests.generated.scenario import (
     record_type,
 )
 
-RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
+type RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
 """The TTL and the values in zone file format, by name (without the final dot) and type."""
 TSIG_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
 TSIG_KEY = dns.tsig.Key("dnslb-key", TSIG_SECRET)

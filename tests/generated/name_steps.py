@@ -1,9 +1,6 @@
 """The steps in which teams change their declarations, and the sources of names fail."""
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING
 
 from tests.generated.declarations import entries_by_kind, largest_team, source_kind_of
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S
@@ -12,9 +9,7 @@ from tests.generated.name_oracle import RESERVATION_S, NameOracle
 from tests.generated.obstacles import Obstacle
 from tests.generated.oracle import ZONE_READ_INTERVAL_S
 from tests.generated.scenario import FOREIGN_ADDRESS, HTTP_CHECKS, Name, Step
-
-if TYPE_CHECKING:
-    from tests.generated.runner import ScenarioRunner
+lazy from tests.generated.runner import ScenarioRunner
 
 SOURCE_RETRY_S = 15
 """The longest time between two attempts to read a Kubernetes source."""

@@ -1,7 +1,5 @@
 """Decides which of a scenario's addresses share a machine in ``[servers]``."""
 
-from __future__ import annotations
-
 from tests.generated.scenario import Scenario
 
 UNNAMED_SERVER = 5

@@ -1,7 +1,5 @@
 """An in-memory network behind trio's socket factory, so that nothing reaches a real socket."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os
@@ -17,7 +15,7 @@ import trio
 
 MEMBER: ContextVar[str] = ContextVar("member", default="")
 """The member that the current task belongs to; "" for the test's own tasks."""
-Address = tuple[str, int]
+type Address = tuple[str, int]
 
 
 class Service(NamedTuple):

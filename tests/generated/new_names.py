@@ -4,8 +4,6 @@ One that has not raises a warning at most. Between the two certainties, either a
 Row: "a declared name has never been in service".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.generated.ground_truth import ProviderCopy

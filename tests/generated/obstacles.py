@@ -4,8 +4,6 @@ Each one is a row of the table in `docs/internals/guard.md`, and excuses only th
 affects. Do not add one to accept a bug: `test_generated.py` requires the row to exist.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

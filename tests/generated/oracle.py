@@ -13,8 +13,6 @@ what excuses a delay. An alert is no excuse. The rules, by the name that a `Viol
 Time limits run from the fault in the simulated world, and no disturbance restarts them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -63,7 +61,7 @@ REWITHDRAWAL_S, REMOVED_ADDRESS_WATCH_S = 22, 600
 ZONE_READ_INTERVAL_S = 310
 """The next ``zone-sync-interval-download``. Row: "another tool makes any other edit"."""
 
-ServedLookup = Callable[[str, Provider], tuple[set[str], set[str]]]
+type ServedLookup = Callable[[str, Provider], tuple[set[str], set[str]]]
 """Returns what a provider's primary and secondary name server return for a name."""
 
 

@@ -1,14 +1,10 @@
 """The drains and forces that the operator has issued, and the endpoints that each one covers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from tests.generated.ground_truth import Balancer, ServerEntry
+lazy from tests.generated.ground_truth import Balancer, ServerEntry
 
 
 @dataclass(eq=False)

@@ -3,8 +3,6 @@
 Run it in a process of its own: `python -m tests.generated.page_mutations`.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import Any, NamedTuple

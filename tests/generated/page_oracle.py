@@ -13,8 +13,6 @@ Which page belongs to which alert is up to a `Grouping`: `IncidentOracle` in a c
 otherwise `AnyGrouping`. `RecoveryModel` says when a page may resolve, and when it must.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """What the oracles of the notifications share: the receiver's pages, and the status's alerts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,9 +22,9 @@ _FAMILY_BY_KIND = {
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), PROVIDER),
 }
 
-AlertKey = tuple[str, str]
+type AlertKey = tuple[str, str]
 """An alert's kind and subject."""
-Message = Mapping[str, Any]
+type Message = Mapping[str, Any]
 
 
 class LinkedAlert(NamedTuple):

@@ -3,8 +3,6 @@
 They keep covering these bugs when a change to the generator gives the seeds a new meaning.
 """
 
-from __future__ import annotations
-
 from tests.generated.scenario import Name, Scenario, Step
 
 WWW = "www.example.org"

@@ -1,7 +1,5 @@
 """Stops all tasks of one simulated member for a while, as SIGSTOP stops a process."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.generated.network import MEMBER

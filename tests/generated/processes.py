@@ -3,8 +3,6 @@
 This covers what the simulation replaces. Everything runs in a network namespace of its own.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

@@ -5,8 +5,6 @@ page must be open. Nothing inside dnslb is an excuse, so this knows no leaders, 
 The same limit applies to an IPv4-only client that gets no address at all. The rule is ``unpaged``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.generated.ground_truth import GroundTruth, ProviderCopy, ServerEntry

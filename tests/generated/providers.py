@@ -1,7 +1,5 @@
 """One simulated provider: its zones, its API or files, and its name servers."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The webhook receiver. It adds accepted messages to the ground truth, and has its faults."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -7,8 +7,6 @@ latest time waits for all health to be known, and doubles for each return that d
 For rule 4, it also knows when each name may last have affected clients.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@
 `PromiseOracle` demands the page for repeated outages that keep a failed address in DNS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.generated.alert_oracle import Alert

@@ -6,8 +6,6 @@ Besides the oracles' rules, there are these:
 - ``command``: no request fails without a documented cause.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
@@ -32,7 +30,7 @@ SETTLE_TIMEOUT_S = 400
 RESOLUTION_TIMEOUT_S = 1200
 """Longer than any wait for a resolution, once all faults have ended."""
 ALERT_CHECK_INTERVAL_S = 5
-OnWrite = Callable[[str, Provider, set[str], set[str]], None]
+type OnWrite = Callable[[str, Provider, set[str], set[str]], None]
 """Receives a name that dnslb has changed, its provider, and its old and new values."""
 
 

@@ -3,8 +3,6 @@
 A scenario is plain data. Its `repr` omits defaults and is valid input for `parse_scenario`.
 """
 
-from __future__ import annotations
-
 import ast
 from dataclasses import dataclass, fields
 from functools import cached_property

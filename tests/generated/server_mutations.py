@@ -3,8 +3,6 @@
 Run it in a process of its own: `python -m tests.generated.server_mutations`.
 """
 
-from __future__ import annotations
-
 import sys
 
 from dnslb.decide.selection.desired import ADDRESS_RULES, keep_ipv4

@@ -1,15 +1,10 @@
 """The steps that make servers half work: they fail some requests, or fail when overloaded."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING
 
 from tests.generated.ground_truth import ProviderCopy
 from tests.generated.scenario import Step
-
-if TYPE_CHECKING:
-    from tests.generated.runner import ScenarioRunner
+lazy from tests.generated.runner import ScenarioRunner
 
 
 class ServerSteps:

@@ -1,7 +1,5 @@
 """Reduces a failing scenario to a short one that fails in the same way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import MISSING, fields, replace
 

@@ -4,8 +4,6 @@
 its own.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os
@@ -50,7 +48,7 @@ from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, 
 
 START_WALL = 1_780_000_000.0
 RESOLVER_ADDRESS = "10.53.0.100"
-Log = Callable[[str], None]
+type Log = Callable[[str], None]
 
 
 @dataclass
@@ -339,7 +337,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.daemon.health_sources.HealthSourceManager.run_check": simulation.run_check,
-        "dnslb.sources.prober.prober.Prober": partial(
+        "dnslb.daemon.source_factory.Prober": partial(
             Prober,
             open_backend=simulation.open_check_backend,
             trust=io_doubles.EmptyTrustStore(),

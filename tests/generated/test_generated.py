@@ -3,8 +3,6 @@
 ``DNSLB_SEEDS=5000-5999`` replaces the default seeds.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -3,8 +3,6 @@
 A new periodic task should use `next_tick`, which adds no wake-up.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

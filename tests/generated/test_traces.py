@@ -1,7 +1,5 @@
 """The comparison of traces tells a refactoring from a change of behaviour."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

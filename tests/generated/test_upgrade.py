@@ -1,7 +1,5 @@
 """The alerts and failovers of a Raft cluster whose members have two command versions."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -5,8 +5,6 @@ the compared commits have too. Its arguments are a directory for the traces, and
 prints the title and the file of each trace, and records only those that the directory lacks.
 """
 
-from __future__ import annotations
-
 import fcntl
 import gc
 import gzip

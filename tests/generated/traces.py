@@ -6,8 +6,6 @@ python -m tests.generated.traces HEAD~1 HEAD 7,8 'drain'   # seeds, and past bug
 Exits with 0 if all traces are identical, with 1 if any differs, and with 2 on an error.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import hashlib
@@ -25,7 +23,7 @@ SOURCE_DIRECTORIES = ("dnslb", "dnslbctl", "tests")
 DEFAULT_SELECTORS = ("past-bugs", "1-30")
 CONTEXT_CHARACTERS = 150
 
-Trace = Mapping[str, Sequence[str]]
+type Trace = Mapping[str, Sequence[str]]
 """The lines of each part of a scenario's trace."""
 
 

@@ -12,8 +12,6 @@ output is JSON with an `Observation` for each step. The steps are:
     wait SECONDS
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

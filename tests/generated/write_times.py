@@ -4,8 +4,6 @@ The withdrawal of a failed or drained address waits only for others of its kind.
 may wait for all of the provider's zones and names.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Migrates incidents that lack the fields which their release did not store."""
 
-from __future__ import annotations
-
 from msgspec import to_builtins
 
 from dnslb.election.migration.earlier_state import EarlierState

@@ -1,7 +1,5 @@
 """Turns the controller's real alerts into incidents and messages about failovers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The alerts and pages of an installation that has a zone for each customer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A server that is down at the first start pages once, although its names are checked in turn."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower shows the leader's alerts, and still reports its own."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

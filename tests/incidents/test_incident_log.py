@@ -1,7 +1,5 @@
 """When incidents open and resolve: one per cause, after its hold-down, and never twice."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The words that refer to an alert in log lines and notifications."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.incidents.labels import label_of

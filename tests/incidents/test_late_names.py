@@ -1,7 +1,5 @@
 """Names that the checks find late join their servers' page, unless they have passed since."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

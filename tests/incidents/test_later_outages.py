@@ -1,7 +1,5 @@
 """An open page takes in further names only briefly, so that an old problem hides no new outage."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

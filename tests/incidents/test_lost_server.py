@@ -1,7 +1,5 @@
 """The failure of one of two servers sends one warning, however many names it has."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.controller_sim import make_balancer, make_endpoint

@@ -1,7 +1,5 @@
 """When the controller's real outages page, and page again because a withdrawal is held."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

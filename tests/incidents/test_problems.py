@@ -1,7 +1,5 @@
 """A problem carries the evidence by which an open incident recognizes its cause."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A name that only the leader has adds no incident to those of its causes, and loses no page."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial

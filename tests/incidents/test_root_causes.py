@@ -1,7 +1,5 @@
 """One cause with many effects raises one alert."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged

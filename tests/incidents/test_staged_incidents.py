@@ -1,7 +1,5 @@
 """The controller's real alerts give one incident per cause, and one message per failover."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

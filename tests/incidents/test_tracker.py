@@ -1,7 +1,5 @@
 """Incidents are reported and resolved across restarts and leader changes."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

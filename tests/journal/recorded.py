@@ -1,7 +1,5 @@
 """A `ControllerSim` whose controller is recorded into a journal, as `JournalRecorder` would do."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

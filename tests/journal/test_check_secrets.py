@@ -1,7 +1,5 @@
 """The journal has no secret of a check, and still replays exactly."""
 
-from __future__ import annotations
-
 import gzip
 from dataclasses import replace
 from pathlib import Path

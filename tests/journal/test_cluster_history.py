@@ -1,7 +1,5 @@
 """The history that a cluster's members provide together, while one of them is down."""
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import replace
 from functools import partial

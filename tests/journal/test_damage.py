@@ -3,8 +3,6 @@
 Each seed damages one place in the journals of a recorded leader and follower.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

@@ -1,7 +1,5 @@
 """The time to detect a failure, and the time to update DNS."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.journal.failover_time import estimate_detection_time, measure_update_time

@@ -1,7 +1,5 @@
 """The directory of the journal."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`availability` shows the time for which a dual-stack name had no working IPv4 address."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The history of one name equals that name's part of the whole history, and costs less."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """History queries across a restart, within an outage, and for periods without data."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import random

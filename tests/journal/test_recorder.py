@@ -1,7 +1,5 @@
 """Disk errors while recording the journal do not disturb the daemon."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

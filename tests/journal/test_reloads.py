@@ -1,7 +1,5 @@
 """History queries work after any sequence of configuration reloads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import permutations
 

@@ -1,7 +1,5 @@
 """Replaying a journal gives the same decisions, byte for byte."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 `docs/internals/testing.md` explains how to add one.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 from pathlib import Path

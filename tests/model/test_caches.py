@@ -1,7 +1,5 @@
 """Caches and histories keep what is current."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock
 
 from dnslb.model.caches import SPARE_ENTRIES_MAX, CacheKey, drop_oldest_unused

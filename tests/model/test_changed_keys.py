@@ -1,7 +1,5 @@
 """The keys that differ between two versions of a mapping, whatever their order."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A check's URL is shown with a digest in place of its query, tokens or arguments."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector, redact_selector

@@ -1,7 +1,5 @@
 """The estimate of the largest failover covers what the controller really stores."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.watchdog.timer_rows import ROWS_MAX

@@ -4,8 +4,6 @@ After adding a field, give it a value in `EXAMPLE_BY_FIELD`. The tests then name
 loses it. Pass it on there, or list it in `EXEMPTIONS` with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields, replace
 from typing import Any, NamedTuple

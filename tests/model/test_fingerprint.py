@@ -1,7 +1,5 @@
 """Digests are those of the released versions, whatever the classes and fields are called."""
 
-from __future__ import annotations
-
 import enum
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Test certificates, issued by trustme or, where it cannot, by cryptography."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs a TLS handshake over memory streams, and returns each side's result."""
 
-from __future__ import annotations
-
 import ssl
 
 import trio

@@ -1,7 +1,5 @@
 """Raw clients on memory streams, for the HTTP server's tests."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
 

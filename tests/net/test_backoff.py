@@ -1,7 +1,5 @@
 """Retry backoff: growth, limits and jitter."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

@@ -1,7 +1,5 @@
 """The three clocks in a timestamp, wall clock jumps, and event loop stalls."""
 
-from __future__ import annotations
-
 import math
 import time
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Which connection is evicted when there are more clients than slots."""
 
-from __future__ import annotations
-
 import trio
 import trio.testing
 

@@ -1,7 +1,5 @@
 """The messages for connection errors."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Opening listeners, and the error messages when that fails."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import grp

@@ -1,7 +1,5 @@
 """A path that cannot be examined is not reported as missing, with any Python version."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

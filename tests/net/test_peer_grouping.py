@@ -1,7 +1,5 @@
 """Which connections count towards the same peer's limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.net.listeners import PeerIdentity, UnixCredentials

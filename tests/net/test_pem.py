@@ -1,7 +1,5 @@
 """Diagnosis of PEM files that were copied or concatenated incorrectly."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.net.pem_diagnosis import describe_broken_block

@@ -1,7 +1,5 @@
 """The first byte selects the protocol on a shared port, and clients that send none time out."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Building TLS contexts from files, reading names from certificates, and the errors of both."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import threading

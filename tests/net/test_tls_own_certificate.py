@@ -1,7 +1,5 @@
 """Validation of our own certificate, as our peers will see it."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import replace
 from pathlib import Path

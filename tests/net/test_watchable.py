@@ -1,7 +1,5 @@
 """Waiters see the newest value, and never disturb each other."""
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock, assert_checkpoints, wait_all_tasks_blocked
 

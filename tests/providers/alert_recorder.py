@@ -1,7 +1,5 @@
 """Records the alerts that the code under test raises."""
 
-from __future__ import annotations
-
 from dnslb.api.alert_kinds import entry_of
 from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.views.status import NO_FACTS, AlertFacts

@@ -1,7 +1,5 @@
 """What each provider does about CNAME records beyond the conformance suite."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Configurations of a real `named` in which reads succeed, but a failover would fail."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Collection

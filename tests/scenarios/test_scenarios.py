@@ -5,8 +5,6 @@ intended change, record them again with ``DNSLB_RECORD=1 pytest tests/scenarios`
 diff. The commands are the methods named ``do_*`` of `ScenarioRunner`.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict, deque
 from dataclasses import replace

@@ -6,8 +6,6 @@ python -m tests.scorecard standby/dual/12/reboot   # any one case, with its time
 python -m tests.scorecard --update                 # records the results
 """
 
-from __future__ import annotations
-
 import argparse
 import fnmatch
 import gc

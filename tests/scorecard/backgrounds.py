@@ -14,8 +14,6 @@ dnslb has already reacted to it. The judge looks only at what the event adds:
   while the background stays broken.
 """
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from typing import NamedTuple

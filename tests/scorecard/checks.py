@@ -1,7 +1,5 @@
 """A model of the health checks' sockets: idle connections, hung requests and TCP's retries."""
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Collection

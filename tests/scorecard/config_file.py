@@ -1,7 +1,5 @@
 """Renders the tables that the operator of a case would write."""
 
-from __future__ import annotations
-
 from tests.generated.config_files import render_toml
 from tests.generated.scenario import host_name
 from tests.scorecard.case import DOWN_AFTER_S, EXTRA_LABEL, ZONE, Case

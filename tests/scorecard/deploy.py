@@ -5,18 +5,12 @@ website whose name sorts last. The ``no-wait`` events run ``clear`` without ``--
 ``--timeout``. Two minutes after the loop has ended, the operator rolls a broken release back.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import trio
 
 from tests.generated.machines.command_line import run_dnslbctl
 from tests.scorecard.observation import CLEAR_TIMEOUT_S, Deploy, Step
 from tests.scorecard.world import Change
-
-if TYPE_CHECKING:
-    from tests.scorecard.simulation import CaseSimulation
+lazy from tests.scorecard.simulation import CaseSimulation
 
 JOB_FLAGS = "--reason deployment"
 FLAGS_BY_COMMAND = {

@@ -1,7 +1,5 @@
 """What happens to the servers. At the end of each event, everything works again."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from functools import cache

@@ -7,8 +7,6 @@ Port checks do not count, and clients are not limited. The limiter is active fro
 start, which is judged too. The event ``calm`` shows what that start or a restart alone provokes.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

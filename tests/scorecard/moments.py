@@ -4,8 +4,6 @@ With many names, dnslb needs minutes to check every website once. A moment puts 
 time. The records already exist, and list all servers. ``--seed`` does not change these distances.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

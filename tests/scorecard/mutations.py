@@ -1,7 +1,5 @@
 """Runs a case without one of dnslb's rules: `python -m tests.scorecard.mutations RULE`."""
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 from unittest import mock

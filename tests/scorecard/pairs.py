@@ -1,15 +1,13 @@
 """The pairs of values that the recorded cases must cover, since the full product takes days."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from tests.scorecard.case import FAMILIES, OPTIONS, PRIORITIES_BY_LAYOUT, ROLLOUTS, Case
 from tests.scorecard.events import load_events, plain_events
 
-Axes = Mapping[str, Sequence[object]]
-Pair = tuple[tuple[str, object], ...]
+type Axes = Mapping[str, Sequence[object]]
+type Pair = tuple[tuple[str, object], ...]
 
 PLAIN_AXES: Axes = {
     "event_name": list(plain_events(2)),

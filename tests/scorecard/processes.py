@@ -5,8 +5,6 @@ inherit a held lock, such as that of stdout, and wait for it forever. It also wa
 result of a worker that was killed.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Callable, Iterator, Sequence
 from multiprocessing.connection import Connection, wait

@@ -1,7 +1,5 @@
 """Reads, compares and writes `record.txt`, which is also the list of cases."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 from pathlib import Path

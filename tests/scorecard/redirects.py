@@ -4,8 +4,6 @@ The product's own code reads each response, decides whether to follow it, and gi
 its turn. Only the connection is a model.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Counts the HTTP requests of the members' website checks."""
 
-from __future__ import annotations
-
 import bisect
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Shows the judge made-up observations of cases with a background."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.scorecard.case import parse_case

@@ -1,7 +1,5 @@
 """Shows the judge made-up deploys, and compares the simulated loop with the manual's."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

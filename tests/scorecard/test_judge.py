@@ -1,7 +1,5 @@
 """Shows the judge made-up observations, one for each side of each of its limits."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.scorecard.case import parse_case

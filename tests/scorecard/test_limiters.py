@@ -1,7 +1,5 @@
 """Checks the models of the limiters, and how health checks meet them."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Checks the figures that the manual takes from the scorecard, with the manual's command."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Checks the model of websites that redirect."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Compares the scorecard with its record; see `docs/internals/scorecard.md`."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

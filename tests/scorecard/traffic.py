@@ -3,8 +3,6 @@
 Times count from the start of the event. The clients use IPv4, and skip an unreachable server.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import random

@@ -1,7 +1,5 @@
 """Injects seeded machine faults, network faults and operator commands into a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

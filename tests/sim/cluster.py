@@ -7,8 +7,6 @@ As in TCP, a stream's bytes arrive in order, but may be late or cut short, and a
 them. `Links.fault_rate` deliberately goes further: it drops and duplicates single messages.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

@@ -3,10 +3,7 @@
 It shares no code with the product, and sees all members at once, which no member can.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.log import RaftEntry
@@ -16,9 +13,7 @@ from dnslb.election.raft.consensus.messages import (
     RequestVote,
     RequestVoteReply,
 )
-
-if TYPE_CHECKING:
-    from tests.sim.cluster import Node, SimulatedRaftCluster
+lazy from tests.sim.cluster import Node, SimulatedRaftCluster
 
 
 class InvariantViolated(AssertionError):

@@ -1,7 +1,5 @@
 """Builders for monitors, monitor lists, statuses and request bodies."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Parsing of recorded reports, and the error for each invalid line."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

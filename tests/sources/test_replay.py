@@ -1,7 +1,5 @@
 """The replay source under a mock clock, and the files it reads."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path

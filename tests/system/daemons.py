@@ -6,8 +6,6 @@ Each is a separate process, which can be killed, stopped and waited for. Tests o
 A daemon has 20 s to stop here instead of 5, because a busy machine may need them.
 """
 
-from __future__ import annotations
-
 import array
 import atexit
 import contextlib

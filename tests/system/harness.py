@@ -1,7 +1,5 @@
 """Real endpoints and a real daemon process, for end-to-end tests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

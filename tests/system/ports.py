@@ -4,8 +4,6 @@ A port that the kernel assigned and that was closed again can be taken by any pr
 lie below the kernel's ephemeral range, and two test processes never share one.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import socket

@@ -3,8 +3,6 @@
 BIND is a real `named`; AutoDNS is the double, on its own event loop in a thread.
 """
 
-from __future__ import annotations
-
 import base64
 import copy
 import threading

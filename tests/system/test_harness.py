@@ -1,7 +1,5 @@
 """The endpoints of the system tests fail only when a test makes them."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 

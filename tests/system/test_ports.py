@@ -1,7 +1,5 @@
 """The test harnesses never give one port to two listeners."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

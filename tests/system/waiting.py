@@ -1,7 +1,5 @@
 """Waits for a condition while checking that no process has exited, and finds the leader."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Callable, Iterable

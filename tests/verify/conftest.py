@@ -1,7 +1,5 @@
 """Fixtures of the verifier's tests: in-memory servers with a running verifier, and real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -13,7 +11,7 @@ from tests.verify.harness import VerifierHarness
 
 __all__ = ["start_named"]
 
-StartVerifier = Callable[..., VerifierHarness]
+type StartVerifier = Callable[..., VerifierHarness]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """A fake source of the records that the verifier expects."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.model.dns.records import RRsetKey

@@ -1,7 +1,5 @@
 """In-memory name servers and a verifier, on a mock clock. `test_named` uses real servers."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import trio

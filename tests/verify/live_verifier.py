@@ -1,7 +1,5 @@
 """Runs a verifier against real name servers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

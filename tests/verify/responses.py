@@ -1,7 +1,5 @@
 """Builds DNS responses for the verifier's tests."""
 
-from __future__ import annotations
-
 import dns.message
 import dns.name
 

@@ -1,7 +1,5 @@
 """A scripted UDP and TCP name server on loopback, for responses that no correct server sends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import dns.message
@@ -9,7 +7,7 @@ import trio
 
 from dnslb.verify.dns_query import NameServer
 
-Responder = Callable[[bytes], list[bytes]]
+type Responder = Callable[[bytes], list[bytes]]
 """What is sent back, message by message."""
 
 

@@ -1,7 +1,5 @@
 """An answer may be cached for its TTL from when its server was seen to return another."""
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock
 

@@ -1,7 +1,5 @@
 """Zones as resolvers see them: delegated to other servers, or with expired signatures."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

@@ -1,7 +1,5 @@
 """One DNS query over real sockets, with valid, invalid and missing responses."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

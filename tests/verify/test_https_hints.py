@@ -1,7 +1,5 @@
 """Failed addresses in HTTPS records, which browsers may connect to first."""
 
-from __future__ import annotations
-
 import dns.rdata
 import pytest
 import trio

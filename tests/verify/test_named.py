@@ -2,8 +2,6 @@
 that refuses queries, and lame delegations.
 """
 
-from __future__ import annotations
-
 import dns.update
 import pytest
 import trio

@@ -1,7 +1,5 @@
 """A published record that a server no longer returns raises an alert, which resolves later."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

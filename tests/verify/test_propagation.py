@@ -1,7 +1,5 @@
 """What the verifier reports about propagation, when, and how few queries it needs."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

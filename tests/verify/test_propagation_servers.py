@@ -1,7 +1,5 @@
 """Which servers the verifier queries, and what it reports if one cannot be queried."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

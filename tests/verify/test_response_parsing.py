@@ -1,7 +1,5 @@
 """Which DNS messages count as a valid response, and how they are interpreted."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.verify.dns_query import (

@@ -1,7 +1,5 @@
 """Querying a zone's serial from its servers, against a real BIND."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import NameServersUnknown

@@ -1,7 +1,5 @@
 """Finding a zone's name servers: from the configuration, from the primary, or by lookup."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 Real servers are used, and a scripted one for invalid responses to signed queries.
 """
 
-from __future__ import annotations
-
 import dns.message
 import dns.tsig
 import pytest

@@ -1,7 +1,5 @@
 """Which name servers belong to which provider, when several providers host a zone."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

@@ -5,8 +5,6 @@ Files are never overwritten, keys are created readable only by their owner, and 
 file behind. `dnslb.net.tls` defines the permissions of each role.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence
@@ -33,7 +31,7 @@ BACKDATE_S = 3600.0
 """Certificates are backdated by this many seconds to tolerate clock skew."""
 PEM_FILE_BYTES_MAX = 65_536
 
-PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+type PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 class CertificateFiles(NamedTuple):

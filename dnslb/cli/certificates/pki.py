@@ -3,8 +3,6 @@
 Both work offline and need no configuration.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path

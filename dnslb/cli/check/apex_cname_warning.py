@@ -1,7 +1,5 @@
 """The warning of ``dnslb check`` about a CNAME load balancer at the apex of a zone."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

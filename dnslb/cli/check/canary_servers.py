@@ -1,7 +1,5 @@
 """Compares the name servers with each step of the canary test."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Warns about certificates that the daemon presents, and that expire soon."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

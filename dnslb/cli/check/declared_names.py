@@ -1,7 +1,5 @@
 """Reads the sources of the ``[discover]`` tables once, for ``dnslb check``."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Explains that ``fall`` does not delay a withdrawal, as it does in other products."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.api.text import join_limited

@@ -2,8 +2,6 @@
 responded, and why a server closed the connection.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.advice.response_origin import PassingCheck

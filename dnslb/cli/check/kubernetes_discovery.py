@@ -1,7 +1,5 @@
 """Reads each ``k8s://`` discovery source once for ``dnslb check``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

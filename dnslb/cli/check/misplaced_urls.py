@@ -3,8 +3,6 @@
 Such a URL belongs to a web server's default website, so the daemon would withdraw a working server.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Container, Iterator, Sequence
 

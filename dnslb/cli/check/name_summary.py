@@ -1,7 +1,5 @@
 """Shows what a configuration means for each name: its check, active servers and standbys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Explains how long one broken website can go unnoticed on a server that hosts many names."""
 
-from __future__ import annotations
-
 import math
 
 from dnslb.api.text import join_limited

@@ -3,8 +3,6 @@
 With ``--canary`` it also writes a test record. It is safe to run beside the daemon.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ marker, and creates one only if there is none. It writes only to a name without 
 only what it wrote, even when interrupted. Anything that it cannot remove is reported.
 """
 
-from __future__ import annotations
-
 import secrets
 import signal
 from typing import Any

@@ -3,8 +3,6 @@
 A provider error is reported as such, and never taken as evidence about the records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Literal, NamedTuple
@@ -32,7 +30,7 @@ from dnslb.ports import Fence
 from dnslb.providers import features
 from dnslb.providers.common.call_order import BUDGET_POLL_S, JobRank
 
-Level = Literal["ok", "info", "warning", "error"]
+type Level = Literal["ok", "info", "warning", "error"]
 CLOCK_SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 UNFOLDED_ZONES_MAX = 5
@@ -63,7 +61,7 @@ class _SubjectPrefixedFinding(ProviderFinding):
         return f"{self.subject} {self.sentence}"
 
 
-ReportFinding = Callable[[ProviderFinding], None]
+type ReportFinding = Callable[[ProviderFinding], None]
 
 
 class _ZoneFolder:

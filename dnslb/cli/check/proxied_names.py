@@ -1,7 +1,5 @@
 """What ``dnslb check provider`` reports about a name at a provider that has a proxy."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from dnslb.model.balancers.loadbalancer import Policy

@@ -1,7 +1,5 @@
 """Warnings of ``dnslb check`` about TCP and service checks that pass."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import trio

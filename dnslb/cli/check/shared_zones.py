@@ -1,7 +1,5 @@
 """Warns about providers that share a zone, and whose name servers dnslb may be unable to find."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dnslb.api.text import join_limited

@@ -4,8 +4,6 @@ Nothing is left behind. Listen addresses are tested on a random port, since a ru
 hold the configured one. Each component is imported only if the configuration uses it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -21,11 +19,16 @@ from dnslb.config.syntax.flag_types import PATH, Flag
 from dnslb.discovery.kubernetes.source_url import K8S, K8S_FEATURE_NAME
 from dnslb.errors import ConfigError, DnslbError, Problem
 lazy from dnslb.cli.framework.async_runner import run_async
+lazy from dnslb.daemon.factory import make_provider_bundle
 lazy from dnslb.daemon.listeners.raft_tls import RaftTls
 lazy from dnslb.election.state_directory import check_usable
 lazy from dnslb.net.clock import Clock
-lazy from dnslb.net.kubernetes.session import require_package
-lazy from dnslb.net.listeners import resolve_group_id
+lazy from dnslb.net.kubernetes.session import (
+    is_kubernetes_installed,
+    make_connector,
+    require_package,
+)
+lazy from dnslb.net.listeners import open_tcp_listeners, resolve_group_id
 lazy from dnslb.net.tls import TlsFiles, server_context
 lazy from dnslb.sources.etcd.client import EtcdHttp
 
@@ -79,7 +82,6 @@ def _check_raft_host(config: Config) -> None:
 def _check_can_listen(host: str) -> None:
     if host == LOOPBACK_IP:
         return
-    from dnslb.net.listeners import open_tcp_listeners  # noqa: PLC0415 - lazy: start-up cost
 
     async def try_listen() -> None:
         for listener in await open_tcp_listeners(0, host):
@@ -106,8 +108,6 @@ def _check_raft_tls_files(config: Config) -> None:
 
 def _check_kubernetes_library(config: Config) -> None:
     if config.kubernetes is not None:
-        from dnslb.net.kubernetes.session import make_connector  # noqa: PLC0415 - lazy: start-up
-
         make_connector(None)
 
 
@@ -127,22 +127,15 @@ def _check_kubeconfig(config: Config) -> None:
     Without a kubeconfig, the daemon uses its pod's service account. That is not tested, because
     ``dnslb check`` usually runs outside the pod.
     """
-    if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
-        from dnslb.net.kubernetes.session import (  # noqa: PLC0415 - lazy: start-up
-            is_kubernetes_installed,
-            make_connector,
-        )
-
-        if is_kubernetes_installed():
-            make_connector(config.kubernetes.kubeconfig)().close()
+    if config.kubernetes is None or config.kubernetes.kubeconfig is None:
+        return
+    if is_kubernetes_installed():
+        make_connector(config.kubernetes.kubeconfig)().close()
 
 
 def _check_providers(config: Config) -> None:
-    if config.provider_configs:
-        from dnslb.daemon.factory import make_provider_bundle  # noqa: PLC0415 - lazy: start-up cost
-
-        for provider_config in config.provider_configs:
-            make_provider_bundle(provider_config, Clock())
+    for provider_config in config.provider_configs:
+        make_provider_bundle(provider_config, Clock())
 
 
 _STARTUP_CHECKS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (

@@ -3,8 +3,6 @@
 Starting afresh would accept whatever the servers return now, also during an outage.
 """
 
-from __future__ import annotations
-
 import os
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Repeats the checks of ``dnslb check`` without verification where the daemon would do so."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.advice.check_failures import UNTRUSTED_ADVICE, describe_untrusted

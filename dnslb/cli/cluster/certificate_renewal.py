@@ -5,8 +5,6 @@ may be years old. Only certificates are replaced, missing files restored, and th
 after ``dnslb cluster move``. Nothing here changes the host.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 import tomllib

@@ -1,7 +1,5 @@
 """Derives each host's configuration from the shared one, preserving its text and comments."""
 
-from __future__ import annotations
-
 import io
 import os
 import tomllib
@@ -44,7 +42,7 @@ GENERATED_FILES = frozenset(
     ("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key")
 )
 """The names of the secret files that ``dnslb cluster`` generates itself."""
-Settings = Mapping[str, Any]
+type Settings = Mapping[str, Any]
 
 
 def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:

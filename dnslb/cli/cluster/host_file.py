@@ -2,8 +2,6 @@
 keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Installs files atomically, with the intended owner and permissions."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

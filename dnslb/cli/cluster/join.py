@@ -6,8 +6,6 @@ before anything is changed. The command can be repeated: `certificate_renewal` d
 on a machine that is already set up.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """Warns of the shared settings that point to loopback, and so to another host on each member."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

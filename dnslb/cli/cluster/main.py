@@ -1,7 +1,5 @@
 """``dnslb cluster``: parses the arguments, and dispatches to the subcommands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -4,8 +4,6 @@ These commands work offline. The CA's key and the host inventory stay in a direc
 operator's machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path

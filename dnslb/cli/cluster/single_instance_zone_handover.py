@@ -5,8 +5,6 @@ Otherwise its ownership markers would fence out the cluster like any unknown wri
 `dnslb.daemon.coordinators.carried_overrides`.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks this host's addresses and controls its systemd service, for ``dnslb cluster join``."""
 
-from __future__ import annotations
-
 import errno
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """The demo's sandbox: web servers that can fail, the zone file, and the terminal output."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The process of one demo member: a daemon that is killed when the demo exits for any reason."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import os

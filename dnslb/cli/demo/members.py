@@ -4,8 +4,6 @@ Whichever is the leader writes the shared zone file. The demo reads their logs, 
 control sockets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

@@ -4,8 +4,6 @@ Each step announces and causes an event. The steps follow the clock rather than 
 the demo shows what the daemons really do.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -173,7 +171,7 @@ async def transfer_leadership(demo: DemoState) -> None:
     demo.output.print_result(f"{reply['id']} is now the leader (term {reply['term']})")
 
 
-ScenarioStep = Callable[[DemoState], Awaitable[None]]
+type ScenarioStep = Callable[[DemoState], Awaitable[None]]
 
 
 class DemoScenario(NamedTuple):

@@ -1,7 +1,5 @@
 """Parses a command's arguments into positionals, its own options and daemon flags."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -13,7 +11,7 @@ from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import COMMAND_LINE, DnslbError, Problem
 
-Options = Iterable[Flag[Any]]
+type Options = Iterable[Flag[Any]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Runs the asynchronous part of a command without importing the daemon, which takes a second."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """The roles and default lifetimes of the certificates that ``dnslb pki`` issues."""
 
-from __future__ import annotations
-
 from typing import Literal, get_args
 
 Role = Literal["member", "operator", "viewer", "agent"]

@@ -3,8 +3,6 @@
 The candidates come from the help pages; no configuration is read and no daemon is contacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

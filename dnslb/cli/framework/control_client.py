@@ -3,8 +3,6 @@
 `dnslbctl` has its own client, because neither program may import the other.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

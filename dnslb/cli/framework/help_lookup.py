@@ -1,7 +1,5 @@
 """Finds and renders the help for a command line: the overview, or the page of one command."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The help page of each ``dnslb`` command. The agent's page is in `dnslb.agent.options`."""
 
-from __future__ import annotations
-
 from dnslb.cli.framework import options
 from dnslb.config.help_page_format import HelpPage
 

@@ -3,8 +3,6 @@
 They are declared apart from the commands so that help and completion need no slow imports.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Such commands read the daemon's configuration, but never open its state directory or sockets.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """``dnslb replay``: shows which DNS changes another configuration would have made in the past."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

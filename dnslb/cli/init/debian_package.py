@@ -1,7 +1,5 @@
 """Adapts ``dnslb init`` to the Debian package's configuration, secrets directory and service."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

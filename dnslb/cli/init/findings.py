@@ -4,8 +4,6 @@ A warning needs a specific reason that the probes saw. From outside, a proxy's r
 indistinguishable from the application's, so no finding claims that a check reaches the application.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -4,8 +4,6 @@ each.
 The arguments of each octoDNS class come from the README of its package.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

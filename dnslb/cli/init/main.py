@@ -5,8 +5,6 @@ Only the configuration goes to standard output, so that it can be redirected. Al
 standard error.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Turns the ``--notify`` URLs of ``dnslb init`` into entries of ``to``, and files for secrets."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

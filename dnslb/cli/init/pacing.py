@@ -1,7 +1,5 @@
 """Limits the load that ``dnslb init`` puts on each server, and reports its progress."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable

@@ -3,8 +3,6 @@
 Without a terminal there are no prompts, and comments in the configuration list the open questions.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from dataclasses import replace

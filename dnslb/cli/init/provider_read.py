@@ -2,8 +2,6 @@
 see.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import aclosing
 from typing import NamedTuple

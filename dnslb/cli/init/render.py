@@ -1,7 +1,5 @@
 """Renders the configuration that ``dnslb init`` generates, with its findings as comments."""
 
-from __future__ import annotations
-
 import sys
 import textwrap
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Gathers facts for ``dnslb init``: each name's zone and addresses, and which servers respond."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Finds where a zone is hosted, and derives the provider settings that dnslb needs to update it."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Mapping, Sequence

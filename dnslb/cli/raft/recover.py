@@ -5,8 +5,6 @@ directory stays locked throughout, so the recovery uses exactly the state that w
 and cannot run twice (`leadership.md` 5.4).
 """
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

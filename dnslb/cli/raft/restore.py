@@ -2,8 +2,6 @@
 survives.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Sequence
 from contextlib import closing

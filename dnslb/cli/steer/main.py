@@ -1,7 +1,5 @@
 """Runs ``dnslb steer plan``, ``apply`` and ``undo``, for one name and provider at a time."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence

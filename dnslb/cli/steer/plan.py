@@ -1,7 +1,5 @@
 """Works out how the records of one steered name would change at one provider."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

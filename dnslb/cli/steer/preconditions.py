@@ -1,7 +1,5 @@
 """Checks with the running daemon that the records of a steered name may be replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 from urllib.parse import quote

@@ -4,8 +4,6 @@ A plain record is written with it. That shows when a server has loaded the chang
 a lagging server nor a wildcard is mistaken for the result.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 

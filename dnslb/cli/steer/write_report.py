@@ -1,7 +1,5 @@
 """Reports a write to the daemon, so that drains wait for the TTL of the replaced records."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

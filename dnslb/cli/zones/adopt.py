@@ -1,7 +1,5 @@
 """``dnslb adopt``: takes over a zone whose ownership marker has another owner id."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Formats the alerts that ``dnslb plan`` prints above its changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from dnslb.api.text import join_limited

@@ -1,7 +1,5 @@
 """``dnslb fence reset``: removes an ownership marker whose writer is permanently gone."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

@@ -5,8 +5,6 @@ Both commands first show the marker's owner, and change nothing until the operat
 then replace or remove exactly the marker that was shown, and no other record.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -26,7 +24,7 @@ from dnslb.model.names import marker_name, parse_qualified_name, plain_name, qua
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
-MarkerReadResult = FencingToken | str | None
+type MarkerReadResult = FencingToken | str | None
 """The result of reading a marker: its token, an error message if the record is malformed, or None
 if there is no marker.
 """
@@ -98,7 +96,7 @@ _ZONES_SHOWN_MAX = 20
 _NO_ZONES_TEXT = (
     "--all finds no zones: run the command once for each zone, with its name in place of --all"
 )
-MarkerAction = Callable[[Config, str, FencingToken, ProviderBundle], Awaitable[None]]
+type MarkerAction = Callable[[Config, str, FencingToken, ProviderBundle], Awaitable[None]]
 
 
 class ZoneMarkers:

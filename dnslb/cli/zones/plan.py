@@ -5,8 +5,6 @@ and all zones read. It writes only to a temporary directory, so it is safe to ru
 With ``--apply ID``, the running daemon makes the changes (`plan_apply`).
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -82,7 +80,7 @@ _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
 one.
 """
 _OPEN_STATES = ("pending", "held")
-_Problem = tuple[str, str, str]
+type _Problem = tuple[str, str, str]
 """The severity, subject and message of a problem."""
 
 

@@ -5,8 +5,6 @@ digest, its held changes are approved. Each approval identifies a change by its 
 change can be released, whatever happens in between (`guard.md` 4.6).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 On a terminal, what several names have in common is shown once. A script gets every name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from dnslb.api.legacy_text import without_dry_run

@@ -1,7 +1,5 @@
 """Lets ``dnslb plan`` show the result of `up-after` and `down-after` without waiting for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, replace
 

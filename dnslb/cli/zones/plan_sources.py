@@ -1,7 +1,5 @@
 """Finds the names that ``dnslb plan`` cannot plan, because a discovery source is unusable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.api.alert_kinds import Kind

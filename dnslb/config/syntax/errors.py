@@ -4,8 +4,6 @@ Each one names its location: a flag, an environment variable or a line of the fi
 contains any part of a secret.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -24,7 +22,7 @@ _VALUE_SHOWN_LENGTH_MAX = 80
 _LINE_NUMBER_RE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY_RE = re.compile(r"[A-Za-z0-9_-]+")
 
-KeyPath = tuple[str | int, ...]
+type KeyPath = tuple[str | int, ...]
 """The path to a key in a TOML document, such as ``("lb", "www.example.org", "endpoints", 2)``."""
 
 

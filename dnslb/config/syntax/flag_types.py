@@ -4,8 +4,6 @@ Every type parses text. TOML values are converted to text first, so a value mean
 flag, an environment variable and the file.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Mapping
@@ -437,7 +435,7 @@ VERIFY_AUTHORITATIVE = Address("authoritative", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
 
 
-Requirement = tuple[str, str]
+type Requirement = tuple[str, str]
 """The name of a flag and the value that it must have, where "" means any value."""
 
 

@@ -4,8 +4,6 @@ Keys are compared word by word. Overall similarity misleads, because unrelated k
 word, as ``raft-peers`` and ``raft-key`` do.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from functools import lru_cache

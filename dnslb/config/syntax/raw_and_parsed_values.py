@@ -1,7 +1,5 @@
 """Holds the raw and the parsed value of each setting while the configuration is loaded."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast

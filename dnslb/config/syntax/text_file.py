@@ -1,7 +1,5 @@
 """Reads a configuration file as text, for the TOML and YAML parsers."""
 
-from __future__ import annotations
-
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import Problem
 from dnslb.net.system.file_io_timeouts import read_file

@@ -1,7 +1,5 @@
 """Reads a TOML file with a size limit, and finds the line number of each key for error messages."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Formats single TOML values, for generated files whose comments and layout dnslb writes itself."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 lazy import tomli_w

@@ -1,7 +1,5 @@
 """Parses durations, percentages and secrets from their configuration syntax."""
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Mapping

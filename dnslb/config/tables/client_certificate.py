@@ -1,7 +1,5 @@
 """Validates the client certificate that https and tls checks present."""
 
-from __future__ import annotations
-
 from pathlib import Path
 lazy import ssl
 

@@ -1,7 +1,5 @@
 """Parses the endpoints of a load balancer with ``record = "CNAME"``, and validates its settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import replace
 

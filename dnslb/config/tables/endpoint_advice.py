@@ -3,8 +3,6 @@
 The advice repeats only names, addresses, ports and plain paths, because a URL may hold a secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

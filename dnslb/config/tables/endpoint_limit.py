@@ -1,7 +1,5 @@
 """Refuses a configuration with too many endpoints, before the work that would take seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.config.syntax.errors import ProblemCollector

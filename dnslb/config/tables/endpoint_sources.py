@@ -1,7 +1,5 @@
 """Parses discovery sources: a host name in an endpoint's URL, or an ``endpoints-from`` entry."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Explains how dnslb does what a key of another product asks for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cache
 
@@ -21,7 +19,7 @@ from dnslb.config.tables.endpoint_advice import (
 )
 from dnslb.model.typo_hints import steering_hint
 
-_Words = frozenset[str]
+type _Words = frozenset[str]
 
 METRICS_PORT_NOTE = "For the port of dnslb's own metrics, move this key above the first table"
 NO_INCLUDE_TEXT = "a configuration file cannot include another file"

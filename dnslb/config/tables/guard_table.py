@@ -1,7 +1,5 @@
 """Parses the ``[guard]`` table of the configuration file, which sets the withdrawal limits."""
 
-from __future__ import annotations
-
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.table_keys import GUARD_KEYS, read_keys

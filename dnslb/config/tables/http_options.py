@@ -1,7 +1,5 @@
 """Parses the headers, credentials and CA file of HTTP health checks and webhooks."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Parses the keys of a load balancer other than its endpoints and discovery sources."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from operator import le

@@ -1,7 +1,5 @@
 """Parses the keys at the top of the file that are defaults for all load balancers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

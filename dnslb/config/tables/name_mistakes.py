@@ -1,7 +1,5 @@
 """Recognizes the lines of ``[lb]`` that do not define the load balancer that they seem to."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from itertools import starmap
 from typing import NamedTuple

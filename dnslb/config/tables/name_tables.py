@@ -1,7 +1,5 @@
 """Parses the ``[discover."DOMAIN"]`` tables, below which teams declare their own names."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.config.syntax.errors import describe_value, format_key_path

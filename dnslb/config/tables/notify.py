@@ -1,7 +1,5 @@
 """Parses the ``[notify]`` table, which configures alert notifications and the heartbeat."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Mapping

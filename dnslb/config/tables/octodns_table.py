@@ -1,7 +1,5 @@
 """Parses the ``[octodns]`` table of the configuration file."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Iterator, Mapping
@@ -22,7 +20,7 @@ from dnslb.errors import InvalidValue
 
 NESTING_DEPTH_MAX = 8
 DNSLB_KEY_PREFIX = "dnslb-"
-WriteMode = Literal["rrset", "gap", "zone"]
+type WriteMode = Literal["rrset", "gap", "zone"]
 # octoDNS's own syntax for environment variables, which its provider classes do not expand.
 _OCTODNS_ENV_PATTERN = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
 

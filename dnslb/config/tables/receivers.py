@@ -1,7 +1,5 @@
 """Describes the receivers of notifications, and parses their list, ``to`` in ``[notify]``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
@@ -14,6 +12,7 @@ from dnslb.errors import LocalError
 from dnslb.model.views.status import Severity
 from dnslb.net.messaging.services import PAGERDUTY, service_name
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
+lazy from dnslb.net.messaging.client import validate_urls
 
 RECEIVERS_MAX = 20
 
@@ -129,7 +128,6 @@ def check_urls(
     urls = {one: one.url.reveal().strip() for one in receivers if one.position and one.url}
     if not urls:
         return []
-    from dnslb.net.messaging.client import validate_urls  # noqa: PLC0415 - lazy: it loads trio
 
     refusals = []
     for receiver, failure in zip(urls, validate_urls(list(urls.values())), strict=True):

@@ -1,7 +1,5 @@
 """Suggests valid references to servers and groups for one in another notation, such as ``web*``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

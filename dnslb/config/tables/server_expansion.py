@@ -4,8 +4,6 @@ The result is what the operator would have written without ``[servers]``, so con
 changes no record or drain. Only a URL in ``[servers]`` differs: all names share that check.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ Where a host name is valid too, in a URL and in ``fallback``, the name needs bra
 deleting a server's line would turn its name into a DNS lookup, which may well find the machine.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple

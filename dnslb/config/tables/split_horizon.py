@@ -5,8 +5,6 @@ An endpoint lists them in a table: ``address = { inside = "10.0.0.1", outside = 
 own load balancer (see `dnslb.model.names`), and this module derives its table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Keeps a second check of a standby from publishing it beside the primary."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 

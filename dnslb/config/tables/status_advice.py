@@ -1,7 +1,5 @@
 """Shows what to write if ``expect`` has text or a single status code instead of ranges."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.config.syntax.toml_values import toml_value

@@ -1,7 +1,5 @@
 """Parses the ``[steer."NAME"]`` tables, and checks them against the rest of the configuration."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -22,7 +20,7 @@ CLIENTS_MAX = 500
 WEIGHT_MAX = 255
 """Route 53's limit. It applies everywhere, so that weights survive a change of provider."""
 
-ProviderTypes = Callable[[str], Mapping[str, str]]
+type ProviderTypes = Callable[[str], Mapping[str, str]]
 """Returns the type of each provider that hosts a name, by the provider's name."""
 
 

@@ -1,7 +1,5 @@
 """Finds what would keep a valid ``[steer]`` table from working as its author expects."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from dnslb.api.text import join_limited

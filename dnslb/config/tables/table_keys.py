@@ -4,8 +4,6 @@ Each class groups related keys. Some groups set the fields of a class in `dnslb.
 group's docstring names; their keys have the same field names and defaults as that class.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Converts the history of a load balancer or an endpoint to its row in the control API. No I/O."""
 
-from __future__ import annotations
-
 from dnslb.api import messages
 from dnslb.control.history.availability import HealthRecord, summarize_health
 from dnslb.control.history.server_availability import server_availability

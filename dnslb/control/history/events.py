@@ -1,7 +1,5 @@
 """Selects log events by time, and by the name or server that they are about."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -19,7 +17,7 @@ _NO_JOURNAL_WARNING = (
     "available"
 )
 
-EventFilter = Callable[[LogEntry], bool]
+type EventFilter = Callable[[LogEntry], bool]
 
 
 async def query_log(

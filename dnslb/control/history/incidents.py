@@ -1,7 +1,5 @@
 """Rebuilds past incidents and their timelines from the event log."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

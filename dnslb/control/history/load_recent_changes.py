@@ -1,7 +1,5 @@
 """Loads the last hour's DNS changes that a previous leader or a previous process made."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from dnslb.api import messages
@@ -9,7 +7,7 @@ from dnslb.api.codec import from_time
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import ENDED_DISPLAY_S
 
-ChangeList = Sequence[messages.Change]
+type ChangeList = Sequence[messages.Change]
 """A list of DNS changes, newest first."""
 RECENT_CHANGES_MAX = 200
 """How many changes of earlier leaders are kept; as many as a leader keeps of its own."""

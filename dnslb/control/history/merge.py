@@ -1,7 +1,5 @@
 """Merges the DNS changes and events that several members recorded into one history. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Computes the availability of servers from the histories of their endpoints. No I/O."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import Counter

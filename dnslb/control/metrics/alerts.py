@@ -1,7 +1,5 @@
 """Reduces alerts and incidents to the series on which Prometheus pages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
@@ -20,7 +18,7 @@ INCIDENTS_PER_SCOPE_MAX = 100
 """The maximum number of incidents of each scope that get a series."""
 _TEXT_LENGTH_MAX = 300
 
-GetCurrentAlerts = Callable[[str], Sequence[StatusAlert] | None]
+type GetCurrentAlerts = Callable[[str], Sequence[StatusAlert] | None]
 """Returns the firing alerts of the incident with an id; None if another instance tracks it."""
 
 

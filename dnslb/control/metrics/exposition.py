@@ -4,8 +4,6 @@ prometheus_client is not used because it appends ``_total`` to every counter, wh
 counters inherited from the Go program.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_left
@@ -17,7 +15,7 @@ from dnslb.model.caches import clearable_cache
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 LINES_PER_CHUNK_MAX = 1000
-MetricType = Literal["counter", "gauge"]
+type MetricType = Literal["counter", "gauge"]
 _NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 _LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 _HELP_ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n"})

@@ -6,8 +6,6 @@ dnslb's own metrics start with ``dnslb_``. Few metrics have per-endpoint labels,
 by default in large installations.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, ValuesView
@@ -221,7 +219,7 @@ class _Scrape(_ProcessScrape):
         return counter_total(self.status.counters, *names)
 
 
-_MetricValue = float | Mapping[Any, float] | None
+type _MetricValue = float | Mapping[Any, float] | None
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,5 @@
 """Reads the values of the standard Prometheus process metrics. Unavailable values are None."""
 
-from __future__ import annotations
-
 import os
 import resource
 

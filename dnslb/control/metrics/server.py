@@ -5,8 +5,6 @@ the daemon. ``/readyz`` only fails during startup and shutdown, or after startin
 configuration error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
@@ -34,7 +32,7 @@ HTTP_LIMITS = HttpLimits(
 )
 """The limits for the HTTP server that serves these routes."""
 
-ReadyCheck = Callable[[], str | None]
+type ReadyCheck = Callable[[], str | None]
 """Returns why the daemon is not ready (such as starting or stopping), or None when it is ready."""
 
 

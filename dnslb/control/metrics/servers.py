@@ -1,7 +1,5 @@
 """Describes the servers for /metrics, with few enough series for any installation."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Mapping, Sequence

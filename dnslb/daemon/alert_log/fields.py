@@ -1,7 +1,5 @@
 """Finds the load balancer and the addresses that an alert is about, for its log fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property
 

@@ -5,8 +5,6 @@ over (`find_successor`), and explains an end that fixed nothing, like a rejectio
 (`still_true_reason`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES

@@ -12,8 +12,6 @@ back is therefore delayed, not lost: a later pass finds the same difference, unl
   kind never delays another kind, or a more severe alert.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -42,9 +40,9 @@ UPDATE_INTERVALS_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
 The last value applies to all further changes.
 """
 
-Transition = Literal["firing", "flapping", "updated", "resolved"]
+type Transition = Literal["firing", "flapping", "updated", "resolved"]
 """What a log line reports about an alert."""
-_RateLimitKey = tuple[str, Severity, Transition]
+type _RateLimitKey = tuple[str, Severity, Transition]
 
 
 class AlertChange(NamedTuple):

@@ -3,8 +3,6 @@
 Code that raises an alert does not log it as well. `AlertLogThrottle` decides when a line is due.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Container, Mapping

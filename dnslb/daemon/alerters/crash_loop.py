@@ -3,8 +3,6 @@
 A process that runs for seconds outlasts no hold-down, so nothing else that it finds would page.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tells whether the operator has already taken the server behind a check out of DNS."""
 
-from __future__ import annotations
-
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState

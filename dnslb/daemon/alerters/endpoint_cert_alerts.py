@@ -1,7 +1,5 @@
 """Raises alerts for the TLS certificates of endpoints and of checks that expire soon."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 

@@ -5,8 +5,6 @@ so an address is seldom voted down, and `dnslb.decide.health.recurrence` sees to
 5xx counts, which the agent's own network cannot cause. The evidence is the built-in agent's.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple

@@ -4,8 +4,6 @@
 that health checks present.
 """
 
-from __future__ import annotations
-
 import base64
 import ssl
 from collections.abc import Callable, Iterator, Mapping
@@ -33,7 +31,7 @@ from dnslb.ports import Alerts
 CHECK_INTERVAL_S = 60.0
 RECHECK_INTERVAL_S = 5.0
 """The interval while files cannot be loaded, which is normal for a moment during a renewal."""
-_LocateKubeconfig = Callable[[], tuple[Path | None, str]]
+type _LocateKubeconfig = Callable[[], tuple[Path | None, str]]
 """Returns the file and the context that are in use; no file in a pod."""
 
 

@@ -5,8 +5,6 @@ restart) and its provider accounts. `dnslbctl status` shows them together with t
 alerts. Each is cleared when its cause goes away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Raises alerts for HTTP checks that pass without reaching the application."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from dnslb.advice.response_origin import (
@@ -31,7 +29,7 @@ _INFO_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
 }
 """The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
 _ALERT_SUBJECT = "health checks"
-_ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
+type _ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
 class ResponseOriginAlerter:

@@ -1,7 +1,5 @@
 """Fires ``info`` alerts for service checks that pass without having fully tested the server."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from dnslb.advice.service_checks import MYSQL_LOGIN_ADVICE

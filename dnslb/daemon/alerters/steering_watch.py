@@ -5,8 +5,6 @@ configuration. It is verified only if both agree. Answers that stay wrong are cr
 name has never been in service. A split that differs from the configured one is a warning.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

@@ -7,8 +7,6 @@ Only regular checks count, and not their retries. A reboot counts as one failure
 and the server responds to the overlapping second one, the first does not count as failed.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Derives the controller's settings from the configuration, the voters and the stored naming."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

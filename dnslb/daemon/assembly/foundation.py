@@ -1,7 +1,5 @@
 """The parts of an instance on which its subsystems are built."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

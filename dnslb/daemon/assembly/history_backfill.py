@@ -1,7 +1,5 @@
 """Loads the recent DNS changes from the members' journals whenever this instance becomes leader."""
 
-from __future__ import annotations
-
 import trio
 
 from dnslb.control.handlers import ControlHandlers

@@ -1,7 +1,5 @@
 """Tracks an instance's startup and shutdown."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Runs the forecasts of commands between the controller's passes, one at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

@@ -4,8 +4,6 @@ It is implemented in `singleton`, `kubernetes` and `raft`. The rest of the daemo
 which mode is in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """Summarizes what resolvers may have cached from a single instance, for its cluster. No I/O."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from operator import attrgetter, itemgetter
 

@@ -4,8 +4,6 @@ The member does this itself, so that the files belong to the service's user. The
 own journal, in case the operator rolls back.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

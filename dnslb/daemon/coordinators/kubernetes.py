@@ -2,8 +2,6 @@
 ConfigMap.
 """
 
-from __future__ import annotations
-
 import secrets
 from random import SystemRandom
 

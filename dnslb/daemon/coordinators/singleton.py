@@ -1,7 +1,5 @@
 """The coordinator for ``--election singleton``: a single instance with a local state directory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import trio

@@ -4,8 +4,6 @@ Such a leader holds its own configuration's changes, and does not check the name
 only the active one has (`leadership.md` 3.5). Only Raft clusters have an active configuration.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping
 from random import Random

@@ -1,7 +1,5 @@
 """The instance state and callbacks that the leader and followers need for a leadership handover."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A former leader that handed over also keeps an alert firing until it can reach the provider again.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

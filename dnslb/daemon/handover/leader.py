@@ -9,8 +9,6 @@ the leadership (`leadership.md` 1.9). One that passes probes but leaves real cal
 as unreachable (`UnansweredCallTracker`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from random import Random

@@ -8,8 +8,6 @@ leader keeps testing each provider whose last test failed. After a start or a re
 every name once at a provider whose reads do not show a missing permission.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import trio

@@ -5,8 +5,6 @@ the followers share the provider's rate limit with the leader. It does not move 
 each later round repeats that test until it passes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Container
 from itertools import islice

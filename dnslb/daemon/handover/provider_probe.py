@@ -1,7 +1,5 @@
 """Finds out whether this member reaches a DNS provider, by reading from it. Nothing is written."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -7,8 +7,6 @@ A write that was hanging when the lease lapsed counts as a call without a respon
 write or marker claim with an unknown outcome, such as an HTTP 500.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.dns.records import Failure

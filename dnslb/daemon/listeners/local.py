@@ -1,7 +1,5 @@
 """The listeners that every instance has: the metrics port and the control socket."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

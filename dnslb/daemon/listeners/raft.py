@@ -1,7 +1,5 @@
 """The listener on the Raft port."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -24,7 +22,7 @@ from dnslb.net.shared_port import SharedPort
 
 log = logging.getLogger("dnslb.daemon.listeners")
 
-PeerConnectionHandler = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
+type PeerConnectionHandler = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
 """Serves a connection opened by another member, given the bytes that were already read from it."""
 
 LISTENER_NAME = "raft"

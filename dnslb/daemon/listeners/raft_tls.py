@@ -1,7 +1,5 @@
 """Mutual TLS between Raft members, and the alerts about this member's certificate."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 from collections.abc import Awaitable, Callable
@@ -31,7 +29,7 @@ from dnslb.ports import Alerts
 
 log = logging.getLogger("dnslb.daemon.listeners")
 
-DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
+type DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
 """Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
 CERT_CHECK_INTERVAL_S = 60.0

@@ -1,7 +1,5 @@
 """Stores when drains ended, so that a restart does not hide a server that then stays down."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 
@@ -11,7 +9,7 @@ from dnslb.model.state.stored_failures import failure_key, split_failure_key
 from dnslb.model.state.table_rows import EndedDrain
 from dnslb.net.clock import Clock
 
-EndedDrains = dict[str, dict[str, float]]
+type EndedDrains = dict[str, dict[str, float]]
 """By name and address, the monotonic time at which a drain ended."""
 
 log = logging.getLogger(__name__)

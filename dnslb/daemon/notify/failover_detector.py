@@ -11,8 +11,6 @@ are normal meanwhile, so its arrival in DNS is no recovery. Followers track all 
 a new leader continues it, but only the leader reports. The ends of drains also outlast a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple

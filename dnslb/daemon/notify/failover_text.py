@@ -1,7 +1,5 @@
 """Words a message about failovers and recoveries by server, with their addresses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 

@@ -7,13 +7,10 @@ service (Healthchecks.io, Uptime Kuma, Cronitor or similar) alerts when they sto
 background and must never delay other work.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -25,10 +22,7 @@ from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Observable
-lazy from dnslb.daemon.notify.delivery import WebhookClient
-
-if TYPE_CHECKING:
-    from dnslb.daemon.notify.delivery import DeliveryFailure
+lazy from dnslb.daemon.notify.delivery import DeliveryFailure, WebhookClient
 
 HEARTBEAT_INTERVAL_S = 60.0
 POLL_INTERVAL_S = 1.0
@@ -43,7 +37,7 @@ It starts at 10 s because Healthchecks.io accepts only five requests a minute.
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.heartbeat")
 
-SendHeartbeatFn = Callable[[float], Awaitable["DeliveryFailure | None"]]
+type SendHeartbeatFn = Callable[[float], Awaitable["DeliveryFailure | None"]]
 """Sends one heartbeat request, given the wall-clock time."""
 
 

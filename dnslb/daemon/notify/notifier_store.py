@@ -1,7 +1,5 @@
 """Keeps an instance's `NotifierState` in a file of its own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

@@ -3,8 +3,6 @@
 Waiting for a failure is not enough, because a replaced URL usually keeps accepting messages.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

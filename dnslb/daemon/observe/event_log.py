@@ -1,7 +1,5 @@
 """Keeps the recent events that `dnslbctl events` shows, and writes each to the log."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 

@@ -7,8 +7,6 @@ Each record is one line regardless of its content, and known secrets are always 
 systemd's journal, each line carries its level and no timestamp.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Records the daemon's latency and endpoint metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dnslb.control.metrics.families import Counters

@@ -15,8 +15,6 @@ With `--raft-new-epoch`, if the marker is not older than ours (its writer's cloc
 when this cluster was bootstrapped), the cluster first raises its epoch above the marker's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Protocol

@@ -5,8 +5,6 @@ switches when the server does, even if the file was replaced earlier. But that m
 bad replacement, and during a back-off the next request may be minutes away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

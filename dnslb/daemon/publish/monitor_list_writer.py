@@ -6,8 +6,6 @@ off, because every change makes all agents restart their checks. That back-off a
 outlast a reload and a lapse of the lease, but a new list never waits.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import random

@@ -1,7 +1,5 @@
 """Reports the zones that wait for a provider's rate limit, to the controller and in an alert."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,12 +1,7 @@
 """Builds the verifier and the DNS clients that query a provider's name servers."""
 
-# ruff: noqa: PLC0415 - lazy: a daemon loads only the components that it uses
-
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -16,18 +11,20 @@ from dnslb.model.dns.records import ServerSerial
 from dnslb.net.clock import Clock
 from dnslb.ports import Verifier
 from dnslb.providers import features
+lazy from dnslb.providers.zonefile.reload_verification import QuerySerials
 lazy from dnslb.verify.answer_history import AnswerHistory
-lazy from dnslb.verify.dns_query import DnsQueryClient
+lazy from dnslb.verify.dns_query import AnswerListener, DnsQueryClient
 lazy from dnslb.verify.periodic import DnsVerifier
 lazy from dnslb.verify.propagation import PropagationWatcher
+lazy from dnslb.verify.servers import (
+    ServerFinder,
+    ZoneSerialQuerier,
+    ZoneServers,
+    resolve_addresses,
+)
 lazy from dnslb.verify.zone_copies import ZoneCopy
 
-if TYPE_CHECKING:
-    from dnslb.providers.zonefile.reload_verification import QuerySerials
-    from dnslb.verify.dns_query import AnswerListener
-    from dnslb.verify.servers import ServerFinder, ZoneServers
-
-OtherCopies = Callable[[str], Sequence["ZoneCopy"]]
+type OtherCopies = Callable[[str], Sequence[ZoneCopy]]
 """Returns the copies that other providers have of a zone."""
 
 EXTERNAL_RELOAD_GRACE_S = 600.0
@@ -74,8 +71,6 @@ def make_dns_clients(
     on_answer: AnswerListener = lambda server, question, answer: None,
 ) -> tuple[DnsQueryClient, ServerFinder]:
     """Create the DNS query client and the name server finder for a provider."""
-    from dnslb.verify.servers import ServerFinder, resolve_addresses
-
     provider = bundle.raw_provider
     primary = provider if isinstance(provider, features.UsesDynamicUpdates) else None
 
@@ -114,7 +109,6 @@ def make_dns_clients(
 def make_serial_query(servers: tuple[tuple[str, int], ...]) -> QuerySerials | None:
     if not servers:
         return None
-    from dnslb.verify.servers import ServerFinder, ZoneSerialQuerier
 
     client = DnsQueryClient()
     querier = ZoneSerialQuerier(ServerFinder(client, configured_servers=servers), client)

@@ -5,8 +5,6 @@ sync, a leader change or ``dnslb steer``, every minute while it differs, and oth
 name is read at a time, at the lowest rank in the provider's queue. A failed read changes no result.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -37,7 +35,7 @@ READ_S_MAX = 30.0
 PAUSE_S = 0.5
 """The pause after each name, which leaves most of a provider's rate limit to other work."""
 
-ScanSlot = Callable[[str], AbstractAsyncContextManager[None]]
+type ScanSlot = Callable[[str], AbstractAsyncContextManager[None]]
 """Holds a slot of the lowest rank in the queue of the provider with this name."""
 
 

@@ -1,7 +1,5 @@
 """Describes how the split of a steered name's clients differs from the configured one. No I/O."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dnslb.daemon.steering.comparison import Comparison

@@ -1,7 +1,5 @@
 """Keeps the stored facts about steered names, which outlast restarts and leader changes."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace

@@ -8,8 +8,6 @@ A fault may affect only some answers, so one good round does not disprove it:
 every server has responded. Otherwise it is unverified, which keeps an incident open.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

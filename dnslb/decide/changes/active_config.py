@@ -17,8 +17,6 @@ check with another interval counts as a different check, except between Raft mem
 reload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from operator import is_
 

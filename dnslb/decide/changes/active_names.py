@@ -10,8 +10,6 @@ file lacks was either removed on purpose, or added by a newer file. It counts as
 Any other name is *missing*: it has no failover under this leader, which raises a critical alert.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from dnslb.model.balancers.discovered_names import table_key
@@ -25,7 +23,7 @@ from dnslb.model.state.tables import RowChange, diff_tables
 ROLLOUT_S_MAX = 24 * 3600.0
 """For this long after a name was added, a new process with the previous names has an old file."""
 
-_Rows = Mapping[str, ActiveName]
+type _Rows = Mapping[str, ActiveName]
 
 
 def _digest(names: Collection[str]) -> str:

@@ -1,7 +1,5 @@
 """Computes the digests of a load balancer, and compares it with those that are stored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.decide.changes.record_diff import RRsetDifference

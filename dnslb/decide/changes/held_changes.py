@@ -4,8 +4,6 @@
 does not apply to any other change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
@@ -23,7 +21,7 @@ from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.views.status import ChangeView
 
-HeldChangeKind = Literal[
+type HeldChangeKind = Literal[
     "withdrawal", "first-contact", "wildcard", "drift", "configuration", "return", "deletion"
 ]
 """Why a change is held. "first-contact" is an unmanaged record, and "return" a manual failback.

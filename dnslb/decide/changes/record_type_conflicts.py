@@ -4,8 +4,6 @@ dnslb never converts between address records and a CNAME. If other records are i
 Knot apply the deletion, ignore the addition and report success, which leaves the name empty.
 """
 
-from __future__ import annotations
-
 from dnslb.decide.changes.reasons import TypeConflict
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import LoadBalancer

@@ -4,8 +4,6 @@ An unmanaged RRset that is not adopted has its change held again, with the same 
 lifts that hold, whether or not the change was rejected.
 """
 
-from __future__ import annotations
-
 from dnslb.decide.changes.held_changes import ownership_id
 from dnslb.decide.changes.record_diff import diff_load_balancer
 from dnslb.decide.changes.zone_plan import ZoneDraft

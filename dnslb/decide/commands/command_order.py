@@ -11,8 +11,6 @@ that found nothing to change. An arriving command is compared with that list:
 - With ``--keep-others``, it is independent of the drains and force-downs that it keeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple

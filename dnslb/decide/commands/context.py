@@ -1,7 +1,5 @@
 """What a command is validated against, and the checks of arguments that all commands share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds and describes the overrides that a drain or clear leaves in place."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from dnslb.api.server_names import server_labels

@@ -3,8 +3,6 @@
 A command takes effect once its changes are durable. This runs only on the lease holder.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

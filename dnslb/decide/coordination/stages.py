@@ -1,7 +1,5 @@
 """Builds the stages that the controller shares with the classes of this package."""
 
-from __future__ import annotations
-
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action

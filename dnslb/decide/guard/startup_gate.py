@@ -1,7 +1,5 @@
 """Blocks writes at startup, and withdrawals after a stall, until every endpoint is checked."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from dnslb.decide.health.votes import AgentTracker

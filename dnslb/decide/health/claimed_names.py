@@ -3,8 +3,6 @@
 Such a name is still in use, but cannot fail over. Its checks only decide whether to page.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import accumulate

@@ -21,8 +21,6 @@ Before a name's check is detected, not every failure counts; see `counted_states
 During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -41,7 +39,7 @@ FIRST_CHECKS_S = 5.0
 """How long unknown health is normal for new checks, whatever is remembered about an address."""
 _NO_FAILURES: Mapping[str, FailureClock] = {}
 
-Interruption = Literal["unknown", "anchors", "stall", "restart"]
+type Interruption = Literal["unknown", "anchors", "stall", "restart"]
 """Why some of a failure's time has not counted towards `down-after`."""
 
 

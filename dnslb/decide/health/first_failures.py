@@ -4,8 +4,6 @@ An agent reports its first failed check as a message while its vote is still up.
 releases report only the vote "down". No decision depends on these times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.model.checks.monitor import Monitor

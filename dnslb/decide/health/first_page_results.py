@@ -1,7 +1,5 @@
 """Notes which servers are working through their first page checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from dnslb.decide.health.votes import VoteTally

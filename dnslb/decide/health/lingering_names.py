@@ -4,8 +4,6 @@ Its object may only have been deleted and created again. If the checks restarted
 name that returns only briefly would never get a majority against a failed address.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Sums up the websites on each port, as a substitute for a name's own results."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.decide.health.votes import VoteTally
@@ -15,7 +13,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import DOWN, UP
 
-HostPort = tuple[str, int | None]
+type HostPort = tuple[str, int | None]
 
 
 class PortHealth:

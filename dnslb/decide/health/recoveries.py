@@ -1,7 +1,5 @@
 """Tells whether an address has recovered since a failure that another process has stored."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 

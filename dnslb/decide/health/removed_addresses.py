@@ -15,8 +15,6 @@ are kept too (`votes.md` 3.11). That excludes an address which the configuration
 listed alongside that source.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Holds the override records in effect, and builds the state changes that store them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from itertools import filterfalse

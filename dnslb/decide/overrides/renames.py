@@ -5,8 +5,6 @@ server has only addresses that the record has covered. A server that merely take
 and has others of its own, must not be drained as a whole.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.operator_commands import ANY_SCOPE

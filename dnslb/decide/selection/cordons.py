@@ -5,8 +5,6 @@ turns it into a `Cordon`, so that it is shown like a drain and is exempt from th
 An operator's override of the same address takes precedence.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from enum import Enum, auto

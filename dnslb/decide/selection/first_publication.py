@@ -1,7 +1,5 @@
 """Lets a name wait for the first result of its primary (`guard.md` 3.3)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 

@@ -8,8 +8,6 @@ Every member times this. A new process counts from the start of the guarantee's 
 begins again if there is none.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ caches. Its failure is therefore ignored while the target's standby passes:
 - for one TTL after dnslb has withdrawn the target's primary.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 A firewall that blocks only the agents looks the same, so that is a page (`checks.md` 4.14).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth

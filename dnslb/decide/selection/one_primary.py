@@ -21,8 +21,6 @@ Only ``when-all-down = "all"`` publishes a superseded address. These addresses a
 record, so a restart forgets them while ``when-all-down = "none"`` has deleted that.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

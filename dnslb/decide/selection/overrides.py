@@ -1,7 +1,5 @@
 """Finds the overrides and pauses that apply to a load balancer, and remembers those that ended."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth
@@ -10,7 +8,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
 
-EndpointOverrides = Sequence[Override | None]
+type EndpointOverrides = Sequence[Override | None]
 """The override of each endpoint, by position; may be empty if there are none."""
 
 

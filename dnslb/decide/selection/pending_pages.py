@@ -15,8 +15,6 @@ Before the name's check is detected, the address must instead be presumed to wor
 It then also returns to DNS if it has left with its server.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 

@@ -5,8 +5,6 @@ selection. What a name has of its own, such as its checks, timers, overrides and
 already been applied to its candidates. The rules read only `SelectionInput`, which lacks the name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Mapping, Sequence
 
 from dnslb.decide.selection.desired import choose_addresses

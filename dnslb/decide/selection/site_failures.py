@@ -1,7 +1,5 @@
 """Detects a failed site that may be withdrawn entirely."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

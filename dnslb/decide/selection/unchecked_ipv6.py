@@ -8,8 +8,6 @@ An up vote keeps it from leaving, and a down vote keeps it from returning. dnslb
 addresses until their own checks have a majority.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth, MonitoredAddress
@@ -20,7 +18,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import DOWN, UNKNOWN
 
-Followers = Mapping[str, Sequence[str]]
+type Followers = Mapping[str, Sequence[str]]
 """The IPv6 addresses that cannot be checked, each with the IPv4 addresses of its server."""
 
 

@@ -10,8 +10,6 @@ Meanwhile, the checks of the server's other websites and of its ports stand in f
   follows the https check while the agents presume the server's websites down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth

@@ -4,8 +4,6 @@ They stay owned under a name that no configured provider has, so they are report
 removed load balancer until the operator releases them (`guard.md` 3.4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 

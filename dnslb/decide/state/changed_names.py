@@ -4,8 +4,6 @@ A first start commits every few seconds. If each commit had all names evaluated,
 CPU limit would have too little left for its own first checks.
 """
 
-from __future__ import annotations
-
 from msgspec import structs
 
 from dnslb.model.changed_keys import changed_keys

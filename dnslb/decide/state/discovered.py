@@ -1,7 +1,5 @@
 """Stores the endpoints and names that discovery sources return."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial

@@ -6,8 +6,6 @@ cause a page, and never suppress one. An undeclared name keeps its mark while it
 because they would otherwise count as evidence when it is declared again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Keeps downtime and steps of the wall clock from ageing the stored timers (`guard.md` 4.15)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds out whether a dual-stack name has lost one of its address families, and words that."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Builds the view of each health agent, and says why an agent has no vote or is suspect."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from dnslb.decide.health.votes import SKEW_S_MAX, AgentState, AgentTracker

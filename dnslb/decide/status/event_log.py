@@ -1,7 +1,5 @@
 """Collects the event log and the counters, and words the entries that the controller reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 

@@ -3,8 +3,6 @@
 Nothing here affects DNS.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime

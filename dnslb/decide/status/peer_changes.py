@@ -4,8 +4,6 @@ The leader stores each write as an intent before sending it, and as a fact once 
 accepted it. Only the latter is a change: the provider may refuse the write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Words the reasons of the planner and the startup gate: why a change is made, waits or is held."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.api.server_names import (

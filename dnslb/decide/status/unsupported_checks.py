@@ -1,7 +1,5 @@
 """Names the agents that lack or cannot run a check, where that leaves it without a majority."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.api.text import join_limited, join_words, plural

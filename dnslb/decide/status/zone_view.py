@@ -1,7 +1,5 @@
 """Builds the view of a zone, and words why it is not written or does not serve a name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.api import legacy_text

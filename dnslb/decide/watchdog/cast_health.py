@@ -3,8 +3,6 @@
 This repeats a little of address selection on purpose, so that a bug there cannot hide a failure.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace

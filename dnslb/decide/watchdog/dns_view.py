@@ -1,7 +1,5 @@
 """What DNS may contain, as far as this instance can tell during one scan."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from dnslb.decide.changes.held_changes import HeldChange

@@ -1,7 +1,5 @@
 """What the watchdog knows during one scan. The timers and the rules read nothing else."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

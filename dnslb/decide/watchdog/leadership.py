@@ -1,7 +1,5 @@
 """Remembers when no instance held the lease, which the guarantee's deadline depends on."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 

@@ -7,8 +7,6 @@ Two kinds of published address are left out of this: one for which the auto-dete
 unproven, unless dnslb manages its record, and an unchecked IPv6 address beside IPv4 addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.decide.health.votes import VoteTally

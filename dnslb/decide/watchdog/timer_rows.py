@@ -10,8 +10,6 @@ At most `ROWS_MAX` timers of each kind are stored, because one is enough for a p
 starts the others again. It therefore pages later if it withdraws all the stored addresses first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Collects the times at which a result can change without any event."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The guarantee's deadline for one failed address in DNS. It can pause, but never restarts."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

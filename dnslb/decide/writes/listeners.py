@@ -1,7 +1,5 @@
 """The interfaces through which the write stage reports what it does; `status` implements them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

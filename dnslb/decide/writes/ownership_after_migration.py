@@ -7,8 +7,6 @@ provider's first read finds this process's own marker, it leaves the zone to the
 that marker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set as AbstractSet
 
 from dnslb.decide.changes.record_diff import matches_our_write

@@ -4,8 +4,6 @@ dnslb may see the edit only after the name has returned, perhaps in a new proces
 marked in the stored state, from their release until the first read after the name's return.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from dataclasses import replace
 

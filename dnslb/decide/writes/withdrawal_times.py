@@ -1,7 +1,5 @@
 """Remembers when withdrawals reached the provider, so that `verify-timeout` never restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from dnslb.decide.state.store_client import StoreClient

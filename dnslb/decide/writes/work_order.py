@@ -14,8 +14,6 @@ Writes that are stuck at the provider do not count, because they need no CPU.
 Events cannot pile up meanwhile, because all queued reports and results share one pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 

@@ -3,8 +3,6 @@
 Admission waits for them, because such a name goes to the claimant whose addresses are in DNS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from dnslb.decide.zones.registry import ZoneRegistry

@@ -1,7 +1,5 @@
 """Retry back-off after provider failures."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.current_time import Now

@@ -1,7 +1,5 @@
 """Schedules the lookups that find the zone of each name, and tracks their failures."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Set as AbstractSet
 from dataclasses import dataclass

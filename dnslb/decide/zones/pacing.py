@@ -7,8 +7,6 @@ first zone in the queue is charged, gets a *grant*, and is processed again. Its 
 the grant; a grant that is not used soon expires.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from enum import IntEnum

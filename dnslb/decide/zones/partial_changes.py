@@ -4,8 +4,6 @@ A provider refuses a write as a whole, although the cause is often one new addre
 rest of the change, above all its withdrawals, must not wait for that part.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -15,7 +13,7 @@ from dnslb.api.legacy_text import change_reason
 from dnslb.model.dns.records import Change, RRset
 from dnslb.model.explanation import format_explanation
 
-IsEnough = Callable[[Sequence[Change]], bool]
+type IsEnough = Callable[[Sequence[Change]], bool]
 """Returns whether a name has enough addresses in DNS after these changes to it."""
 
 

@@ -18,8 +18,6 @@ retried or reported, and is sent at once when it is planned again. If that fails
 `DORMANT_S_MAX`, the zone's errors continue.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace
@@ -42,8 +40,8 @@ OVERDUE_S = 30.0
 """After this wait, other changes join the failovers, so that flapping cannot starve them."""
 DORMANT_S_MAX = 600.0
 """How long after its last failure a withdrawal may be dormant; longer than any back-off."""
-_ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
-_AttemptKey = frozenset[str]
+type _ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
+type _AttemptKey = frozenset[str]
 """The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
 
 

@@ -1,7 +1,5 @@
 """The failed requests of one zone, and the back-off that follows from them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from dnslb.decide.zones.failure_backoff import FailureStreak, backoff_s, extend_streak

@@ -1,7 +1,5 @@
 """What is known about one zone's ownership marker (`leadership.md` 2.2)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.election.lease import FencingToken

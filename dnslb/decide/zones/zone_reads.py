@@ -1,7 +1,5 @@
 """When one zone was read, and whether it must be read again."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.current_time import Now

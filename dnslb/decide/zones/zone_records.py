@@ -1,7 +1,5 @@
 """The last known contents of one zone at its provider."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The writes to one zone whose outcome is not known yet, and the pause between writes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
@@ -21,9 +19,9 @@ _UNCONFIRMED_WRITES_MAX = 4
 A small number is enough, because only a few writes can be in flight at once.
 """
 
-Approvals = Mapping[str, tuple[RRsetKey, frozenset[str]]]
+type Approvals = Mapping[str, tuple[RRsetKey, frozenset[str]]]
 """The approvals that a write consumes: the RRset and the addresses for each held change's id."""
-WriteBlockReason = Literal[
+type WriteBlockReason = Literal[
     "dry-run", "no-lease", "startup", "unclaimed", "in-flight", "back-off", "interval", "rate-limit"
 ]
 """Why a zone's planned changes are not being sent.

@@ -1,7 +1,5 @@
 """Explains a failing health check to the team whose application it reaches. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Explains the DNS records and the health of a declared name to its team. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Only the latest reports about a host are kept, so a backlog needs no more memory
 and a flapping name yields its current state instead of its history.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
@@ -26,7 +24,7 @@ OBJECT_BURST = 15
 OBJECT_INTERVAL_S = 30.0
 """After `OBJECT_BURST` Events in quick succession, an object gets one per this interval."""
 
-Reports = tuple[Report, ...]
+type Reports = tuple[Report, ...]
 
 
 class DueEvent(NamedTuple):

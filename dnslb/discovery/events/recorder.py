@@ -4,8 +4,6 @@ It only reads the status and what the sources list, and runs in tasks of its own
 waits for it. It looks once a second, which batches changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import trio
@@ -27,7 +25,7 @@ _HOSTS_PER_STEP = 50
 _STEP_PAUSE_S = 0.01
 """The pause after `_HOSTS_PER_STEP` hosts, so that a mass failover keeps most of the CPU."""
 
-Reading = tuple[Sequence[DeclaringObject], Sequence[Refusal]]
+type Reading = tuple[Sequence[DeclaringObject], Sequence[Refusal]]
 """The objects of a source, and the refusals of all sources."""
 
 

@@ -1,7 +1,5 @@
 """Explains a refused declaration to the team that wrote it. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.api.text import join_words

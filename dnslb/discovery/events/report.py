@@ -1,7 +1,5 @@
 """What one Kubernetes Event reports about a host. No I/O."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 EventReason = Literal[

@@ -1,7 +1,5 @@
 """Keeps a cluster's `Outbox` up to date with its objects, their refusals and the status. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from dnslb.discovery.declaring_object import DeclaringObject
@@ -24,7 +22,7 @@ from dnslb.model.caches import CacheKey
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import LoadBalancerView, Status, changed_views
 
-HostKey = tuple[str, str]
+type HostKey = tuple[str, str]
 """An object's label, and one of its hosts."""
 
 

@@ -1,7 +1,5 @@
 """Creates the Events that are due in one cluster, one at a time and at a bounded rate."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Awaitable, Callable, Mapping
@@ -32,7 +30,7 @@ _HOSTS_SHOWN_MAX = 3
 _MESSAGE_CHARS_MAX = 1024
 _API_VERSION_BY_KIND = {kind: f"{group}/v1" for kind, group in RESOURCES.values()}
 
-SendRequest = Callable[[Request, bytes], Awaitable[ApiResponse]]
+type SendRequest = Callable[[Request, bytes], Awaitable[ApiResponse]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Parses what the groups of a targets file declare about each name."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from operator import attrgetter

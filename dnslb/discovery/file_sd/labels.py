@@ -4,8 +4,6 @@ As in Prometheus, a null or empty label is absent. An ignored key is worth a war
 ``address`` label publishes the address of the health check, which is often a private one.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import unicodedata
@@ -51,7 +49,7 @@ class TargetWarning(NamedTuple):
     """
 
 
-WarnCallback = Callable[[TargetWarning], None]
+type WarnCallback = Callable[[TargetWarning], None]
 
 
 class TargetLabels(NamedTuple):

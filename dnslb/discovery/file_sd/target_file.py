@@ -1,10 +1,8 @@
 """Follows a targets file that another program writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import trio
 
@@ -15,12 +13,10 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.system.file_io_timeouts import BackgroundCall
-lazy from dnslb.discovery.file_sd import declarations
-
-if TYPE_CHECKING:
-    from dnslb.discovery.file_sd.declarations import DeclarationParser
-    from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
-    from dnslb.discovery.file_sd.targets import FileContent
+lazy from dnslb.discovery.file_sd import declarations, targets
+lazy from dnslb.discovery.file_sd.declarations import DeclarationParser
+lazy from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
+lazy from dnslb.discovery.file_sd.targets import FileContent
 
 UNUSED_S_MAX = 10.0
 """How long the latest version of a discovery source may be unused before a warning is raised."""
@@ -39,8 +35,6 @@ _CHANGING_FILE_ADVICE = (
 
 
 def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
-    from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
-
     return targets.parse_endpoints(path, text, warn)
 
 
@@ -130,8 +124,6 @@ class TargetFile[V]:
 
         If a read hangs, the next poll waits for that call instead of starting another.
         """
-        from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
-
         read_call = self._pending_read or BackgroundCall(partial(targets.read_content, self._path))
         self._pending_read = read_call
         try:

@@ -7,8 +7,6 @@ like the endpoint keys of the same name. In a source of names, ``name`` and ``na
 group declares. Other labels are ignored.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -4,8 +4,6 @@ Where a function takes ``url``, that is the configured URL, and ``source`` has t
 the context that are in use.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Teams write these objects, so an error in one makes only that object invalid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

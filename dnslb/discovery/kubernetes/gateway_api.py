@@ -9,8 +9,6 @@ dnslb has no permission to read a namespace's labels. A listener that selects by
 its name only if the parent cannot have accepted the route without that selector matching.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -67,7 +65,7 @@ class _Requirement(Fields, frozen=True):
     values: tuple[str, ...] | None = None
 
 
-_Requirements = frozenset[_Requirement]
+type _Requirements = frozenset[_Requirement]
 
 
 class _Selector(Fields, frozen=True):

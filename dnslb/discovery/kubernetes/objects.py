@@ -4,8 +4,6 @@ Only the few fields that discovery uses are decoded. The bulk of a Node, such as
 conditions, is skipped, so a node costs little memory and its heartbeats change nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network

@@ -4,8 +4,6 @@ A source needs only the RBAC verbs list and watch on its resource. A single obje
 the field ``metadata.name``, so its rule can be limited with ``resourceNames``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, NoReturn
 from urllib.parse import urlencode

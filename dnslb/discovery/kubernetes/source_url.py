@@ -7,8 +7,6 @@
 Errors never quote a whole URL or an unknown parameter's value, where a token may have been pasted.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal, NamedTuple
 from urllib.parse import quote, unquote, unquote_plus
@@ -22,7 +20,9 @@ from dnslb.model.typo_hints import steering_hint, typo_hint
 
 K8S = "k8s://"
 K8S_FEATURE_NAME = "Endpoint discovery with k8s://"
-ResourceType = Literal["nodes", "services", "ingresses", "gateways", "httproutes", "listenersets"]
+type ResourceType = Literal[
+    "nodes", "services", "ingresses", "gateways", "httproutes", "listenersets"
+]
 _NAME_SOURCE_RESOURCES: tuple[ResourceType, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
 _NAMESPACED_RESOURCES: tuple[ResourceType, ...] = ("services", "ingresses", "gateways")

@@ -6,14 +6,11 @@ or a request fails, the objects are listed again. As in client-go, a throttled r
 and only a watch that lasts resets the backoff. The last complete listing stays available.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
@@ -55,9 +52,7 @@ from dnslb.net.kubernetes.session import (
 )
 from dnslb.net.kubernetes.threads import CALL_S_MAX
 from dnslb.net.watchable import Watchable
-
-if TYPE_CHECKING:
-    from dnslb.net.kubernetes.connection import ApiServerConnection
+lazy from dnslb.net.kubernetes.connection import ApiServerConnection
 
 log = logging.getLogger("dnslb.daemon.discovery")
 
@@ -159,7 +154,6 @@ class ObjectWatch[V]:
     def _connect(self) -> ApiServerConnection:
         """Load the client configuration. Runs in a thread."""
         require_package(K8S_FEATURE_NAME)
-        from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
 
         path, context = self._kubeconfigs.choose(self.source.kubeconfig, self.source.context)
         self.effective_source = self.source._replace(kubeconfig=str(path or ""), context=context)

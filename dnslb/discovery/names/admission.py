@@ -7,8 +7,6 @@ Only the limits connect one name with another. So a name is admitted again when 
 or its stored form has changed, and when it is next in line for room below a limit.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -25,16 +23,16 @@ from dnslb.model.balancers.discovered_names import Declaration, Declarations, Na
 from dnslb.model.balancers.source_scope import sources_for
 from dnslb.model.changed_keys import changed_keys
 
-ReserveCapacity = Callable[[str, Declarations, Declarations], str]
+type ReserveCapacity = Callable[[str, Declarations, Declarations], str]
 """Reserves the room that a name needs to change from its stored to its new declarations.
 
 It returns "", or else the limit that this would exceed, as a clause.
 """
-_Queue = tuple[str, RefusalKind]
+type _Queue = tuple[str, RefusalKind]
 """The names of one namespace that one kind of limit has refused."""
 _FAILED_RETRIES_MAX: dict[RefusalKind, int] = {"table-limit": 1, "capacity": 5}
 """How many names of a queue may fail in one round. Capacity may suffice for a smaller name."""
-_Rank = tuple[bool, tuple[str, ...], str]
+type _Rank = tuple[bool, tuple[str, ...], str]
 """The order in which names get room: stored names first, then by the age of their objects."""
 
 

@@ -1,7 +1,5 @@
 """The warnings about sources of names, and about the declarations that are refused. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 
@@ -18,7 +16,7 @@ from dnslb.model.balancers.discovered_names import (
 from dnslb.model.balancers.source_scope import only_namespace_of
 from dnslb.model.sanitize_text import single_line, truncate
 
-Problems = dict[tuple[Kind, str], SourceProblem]
+type Problems = dict[tuple[Kind, str], SourceProblem]
 """The alerts to raise, by kind and subject."""
 REFUSAL_ALERTS_MAX = 50
 """How many objects get a warning of their own."""

@@ -7,8 +7,6 @@ to dnslb's receiver, and the messages between Raft members.
 The last part of each limit is kept for namespaces that use little of it.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -48,7 +46,7 @@ _ADDRESS_BYTES = 40
 _BYTES_PER_CHARACTER = 1.25
 """The size of random printable text after compression and base64. Repeated text counts once."""
 
-ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
+type ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
 """The RRsets that are still stored for released names; None unless the state is in a ConfigMap."""
 
 

@@ -5,8 +5,6 @@ admitted again. That starts from the stored state plus the changes that are not 
 report repeats those changes. So whichever reports get stored, no name or room is given twice.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
@@ -47,7 +45,7 @@ from dnslb.ports import Alerts
 
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two admissions, which batches changes."""
-_Watcher = NameSource | HostLookup | EventRecorder
+type _Watcher = NameSource | HostLookup | EventRecorder
 
 
 class ControllerLink(NamedTuple):

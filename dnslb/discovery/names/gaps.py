@@ -1,7 +1,5 @@
 """Finds what the stored declarations may get wrong while a source cannot be read. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.discovery.names.object_index import Readings

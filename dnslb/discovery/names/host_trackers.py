@@ -1,7 +1,5 @@
 """Remembers the responses for the host names that declarations list as targets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set as AbstractSet
 from functools import partial
 

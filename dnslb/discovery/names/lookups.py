@@ -1,7 +1,5 @@
 """Resolves the host names that declarations list as targets, for one team at a time in turn."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 

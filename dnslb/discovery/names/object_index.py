@@ -3,8 +3,6 @@
 Only an object that has changed is examined again, so hosts that are refused cost nothing later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -15,9 +13,9 @@ from dnslb.model.balancers.discovered_names import NameTable, table_of
 from dnslb.model.caches import CacheKey
 from dnslb.model.names import MARKER_LABEL, is_within, to_name
 
-Readings = Mapping[str, Sequence[DeclaringObject]]
+type Readings = Mapping[str, Sequence[DeclaringObject]]
 """The objects of each source that has been read completely."""
-_Key = tuple[str, str, tuple[str, ...]]
+type _Key = tuple[str, str, tuple[str, ...]]
 """An object's source, label and first host, which tells the parts of a route apart."""
 
 

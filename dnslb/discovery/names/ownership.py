@@ -8,8 +8,6 @@ A file without a ``namespace`` label is added to a name whoever owns it. If it h
 priority 0, it also competes for a name that no namespace owns, or any team could take its clients.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Resolves and admits what the sources of ``[discover]`` tables list."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import chain

@@ -1,7 +1,5 @@
 """Finds the objects of a source of names whose targets need resolving or filtering. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.discovery.declaring_object import DeclaringObject

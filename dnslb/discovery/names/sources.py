@@ -1,7 +1,5 @@
 """Follows the sources of ``[discover]`` tables."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import trio
@@ -149,7 +147,7 @@ class FileNameSource:
             self._on_change()
 
 
-NameSource = KubernetesNameSource | FileNameSource
+type NameSource = KubernetesNameSource | FileNameSource
 
 
 def open_source(

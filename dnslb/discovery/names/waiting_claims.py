@@ -1,7 +1,5 @@
 """Stores the declarations that wait for a reserved name, so that all members check it. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 from msgspec.json import encode

@@ -5,8 +5,6 @@ missing only if a Status with reason NotFound names it. A write with an ambiguou
 `KubernetesOutcomeUnknown`. Text from the server is truncated to one line before it is shown.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -33,9 +31,9 @@ from dnslb.net.kubernetes.request_response_types import (
     text_field,
 )
 
-JsonValue = str | int | float | bool | None | list["JsonValue"] | dict[str, "JsonValue"]
+type JsonValue = str | int | float | bool | list[JsonValue] | dict[str, JsonValue] | None
 
-Payload = Mapping[str, JsonValue]
+type Payload = Mapping[str, JsonValue]
 """The content of an object: the ``spec`` of a Lease, or the ``data`` of a ConfigMap."""
 
 
@@ -70,7 +68,7 @@ def version_of(k8s_object: KubernetesObject | None) -> tuple[str, str] | None:
     return None if k8s_object is None else (k8s_object.uid, k8s_object.resource_version)
 
 
-ObjectVersions = AsyncIterator[KubernetesObject | None]
+type ObjectVersions = AsyncIterator[KubernetesObject | None]
 """The versions of a watched object: the current one first, then newer ones.
 
 None means that the object does not exist. Intermediate versions may be skipped, and a version may
@@ -115,7 +113,7 @@ class KubernetesObjectApi(Protocol):
 _RETRYABLE_STATUSES = frozenset({408, 410, 500, 502, 503, 504})
 """HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
 
-Verb = Literal["get", "list", "watch", "create", "update"]
+type Verb = Literal["get", "list", "watch", "create", "update"]
 """The API operations that dnslb uses, by their RBAC names."""
 
 

@@ -15,12 +15,9 @@ format. `list` and `watch` name the object in a field selector, as a rule with r
 requires. Nothing is deleted or patched, and no other object is read.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -44,9 +41,7 @@ from dnslb.errors import (
 )
 from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes.session import ApiSession, WatchStream
-
-if TYPE_CHECKING:
-    from dnslb.net.kubernetes.connection import ApiServerConnection
+lazy from dnslb.net.kubernetes.connection import ApiServerConnection
 
 _RETRY_BACKOFF = Backoff(initial_s=0.25, max_s=30.0)
 

@@ -4,8 +4,6 @@ Instances learn of each other only through the Lease, so a candidate is invisibl
 until it has acquired it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

@@ -11,8 +11,6 @@ If the compressed state is still too large, it is stored without the flap histor
 the timers of alerts. Overrides are never left out.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import lzma

@@ -5,8 +5,6 @@ to write is revoked in the same turn of the event loop. The Lease is released on
 is in flight; if that is uncertain, it is left to expire (`leadership.md` 1.7, 1.10).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Advice for the operator when a request for the Lease or its ConfigMap fails."""
 
-from __future__ import annotations
-
 from dnslb.errors import (
     DnslbError,
     KubernetesAdmissionRefusal,

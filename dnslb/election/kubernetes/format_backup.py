@@ -7,8 +7,6 @@ leads again, as after a rollback, the next upgrade adds a backup. dnslb never re
 deletes one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

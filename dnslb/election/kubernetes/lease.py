@@ -28,8 +28,6 @@ has not renewed it yet. Two instances then hold a lease until the old holder nex
 and only the fence stops the old holder.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -127,9 +125,9 @@ def _spec_int(spec: Payload, key: str) -> int:
     return value
 
 
-JitterSource = Callable[[], float]
+type JitterSource = Callable[[], float]
 """A function that returns a uniform random number between 0 and 1."""
-LeaseOperation = Literal["create", "acquire", "renew", "release"]
+type LeaseOperation = Literal["create", "acquire", "renew", "release"]
 
 JITTER_S_MAX = 0.1
 """The maximum random delay that spreads out candidates waiting for the same expiry."""
@@ -194,7 +192,7 @@ class Wait:
     until_boot: float
 
 
-NextCall = ReadLease | WriteLease | Wait
+type NextCall = ReadLease | WriteLease | Wait
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,8 +22,6 @@ A replica that has never seen any state starts empty, and warns if an ownership 
 there were earlier writes.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import deque
@@ -95,8 +93,8 @@ LOSS_ALERT = Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=30.0)
 
-_LossCause = Literal["deleted", "emptied", "damaged", "replaced"]
-_Alert = tuple[Severity, str, str]
+type _LossCause = Literal["deleted", "emptied", "damaged", "replaced"]
+type _Alert = tuple[Severity, str, str]
 """The severity, message and next step of an alert."""
 
 

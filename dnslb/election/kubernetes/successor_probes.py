@@ -8,8 +8,6 @@ Every write to the Lease restarts the time that replicas wait for it to expire. 
 replies to each request only once, and only if it came from the current holder.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -47,7 +45,7 @@ Each replica replies in an annotation with this key plus a dash and the replica'
 _REPLY_WAIT_S = (PROBE_REPLY_WAIT_S_MAX + PROBE_TIMEOUT_S) / 2
 _LEASE_UPDATE_TIMEOUT_S = 2.0
 
-Annotations = Mapping[str, JsonValue]
+type Annotations = Mapping[str, JsonValue]
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,6 @@
 Both are differences against the old layout, so they cannot be converted one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 

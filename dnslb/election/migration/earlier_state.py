@@ -1,7 +1,5 @@
 """The state as formats 1 and 2 lay it out. These formats are frozen."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -10,10 +8,10 @@ from msgspec import Struct
 
 from dnslb.model.address_endpoint_ids import to_subject
 
-Row = Any
+type Row = Any
 """A row as plain JSON or MessagePack values."""
 Pair = tuple[str, str]
-Facts = Mapping[str, Mapping[str, Row]]
+type Facts = Mapping[str, Mapping[str, Row]]
 """The tables that format 2 kept inside ``precedent``, by name."""
 
 _CNAME_ID_PREFIX = "http://0.0.0.0:1/cname/"

@@ -5,8 +5,6 @@ the two differ, an older leader has changed the copies or dropped the records, s
 precedence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from operator import attrgetter
@@ -42,8 +40,8 @@ class OverrideCopy(Override):
     """See `Coverage.is_doubted`."""
 
 
-Overrides = Mapping[OverrideKey, Override]
-_Copies = Mapping[OverrideKey, OverrideCopy]
+type Overrides = Mapping[OverrideKey, Override]
+type _Copies = Mapping[OverrideKey, OverrideCopy]
 _get_common_fields = attrgetter(*(field.name for field in fields(Override)))
 
 

@@ -1,7 +1,5 @@
 """Unpacks the tables that format 2 stored as if they were discovered endpoints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Commands are given in full, so that they can be copied. ``HOST:PORT`` in a hands
 placeholder for an address that only the receiver knows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

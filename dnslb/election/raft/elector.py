@@ -4,8 +4,6 @@ Before another member is asked to take over, all DNS writes have finished and no
 in this term. A lease that was given up is never regained in the same term (`leadership.md` 1.5).
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

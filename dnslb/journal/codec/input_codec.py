@@ -4,8 +4,6 @@ The encoding is incremental: both directions remember earlier lines, so that unc
 repeated. A provider's private data (``basis``) is omitted, because no decision depends on it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import math
@@ -96,7 +94,7 @@ _LETTERS_TO_VOTES = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
 _NONZERO_BYTE_RE = re.compile(rb"[^\0]")
 _CHANGED_VOTES_SHARE_MAX = 0.1
 
-RRsetRows = list[tuple[str, str, int, tuple[str, ...]]]
+type RRsetRows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
 class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
@@ -192,7 +190,7 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
 """The event classes that are stored without conversion, by their name in the journal."""
 _NAME_BY_EVENT_TYPE = {event_type: name for name, event_type in _PLAIN_EVENT_TYPES.items()}
 
-PlanLookup = Callable[[str, str], Plan]
+type PlanLookup = Callable[[str, str], Plan]
 """Looks up one of the controller's plans by zone and plan id."""
 
 

@@ -5,8 +5,6 @@ decisions and status. Fields may be added if they have a default; a field whose 
 needs a new name.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Literal, NamedTuple
 

@@ -5,8 +5,6 @@ is made here, once, so that a replay decides as they did. Its values are frozen 
 not follow today's defaults.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

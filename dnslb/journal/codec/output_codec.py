@@ -3,8 +3,6 @@
 Only what changed since the previous step is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields, replace
 

@@ -1,7 +1,5 @@
 """Removes the secrets of checks from what enters the journal, which may be shared."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -19,7 +17,7 @@ from dnslb.model.checks.check_secrets import redact_path
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import State
 
-_Targets = tuple[Target, ...]
+type _Targets = tuple[Target, ...]
 
 
 def redact_settings(settings: Settings) -> Settings:

@@ -1,7 +1,5 @@
 """Encodes the stored state as journal lines with only what has changed, and decodes them again."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import structs
 

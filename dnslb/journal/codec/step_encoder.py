@@ -1,7 +1,5 @@
 """Combines the controller's inputs and outputs into the journal lines of one process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from dnslb.decide.events_and_actions import Action, Event, PublishStatus

@@ -4,8 +4,6 @@ The agents' votes are used as recorded, so changing health check settings (`inte
 `fall` and so on) has no effect on the result.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """Compares the DNS changes of a what-if simulation with those that were really made."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -13,7 +11,7 @@ from dnslb.model.views.status import ChangeView
 
 MATCH_WINDOW_S = 30.0
 """Identical changes at most this far apart count as the same change."""
-_GroupKey = tuple[tuple[str, ...], tuple[str, ...]]
+type _GroupKey = tuple[tuple[str, ...], tuple[str, ...]]
 
 
 class ChangeComparison(NamedTuple):

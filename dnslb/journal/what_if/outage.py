@@ -1,7 +1,5 @@
 """Simulates what dnslb would do if endpoints, sites or agents failed now."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The simulation starts from a state reconstructed from the journal, and does no I/O.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterator, Mapping

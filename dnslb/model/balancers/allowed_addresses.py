@@ -1,7 +1,5 @@
 """Decides which addresses a team's declaration may have dnslb check or publish."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 

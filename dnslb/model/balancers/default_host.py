@@ -5,8 +5,6 @@ name's application is down. A URL with an address, a web port and a path therefo
 Other ports usually lead to one application, and a URL without a path is the Go programs' check.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.balancers.loadbalancer import Endpoint

@@ -4,8 +4,6 @@ A ``[discover."DOMAIN"]`` table has the policy and the checks. The lease holder 
 declare each name, and with which addresses, so that all members expand the same names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -78,8 +76,8 @@ class Declaration(NamedTuple):
         return self.label.partition(" ")[0]
 
 
-Declarations = tuple[Declaration, ...]
-DeclaredNames = Mapping[str, Declarations]
+type Declarations = tuple[Declaration, ...]
+type DeclaredNames = Mapping[str, Declarations]
 """The declarations of each name. In a change, a name without any is no longer declared."""
 
 
@@ -192,7 +190,7 @@ class _Expansion(NamedTuple):
     loadbalancers: tuple[LoadBalancer, ...]
 
 
-NameCache = dict[str, _Expansion]
+type NameCache = dict[str, _Expansion]
 """The last expansion of each name. Among a thousand names, few change at a time."""
 
 

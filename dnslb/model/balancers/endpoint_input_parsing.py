@@ -1,7 +1,5 @@
 """Normalization of user-supplied endpoints and addresses, so that they can be compared."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

@@ -1,7 +1,5 @@
 """Host names that stand for endpoints: in a URL, or as an SRV record."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS

@@ -4,8 +4,6 @@ Only the lease holder runs discovery. It stores the results, so that all cluster
 the same endpoints. No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -61,9 +59,9 @@ class ListedTarget(NamedTuple):
     target: Target
 
 
-DiscoveredTargets = Mapping[str, tuple[Target, ...]]
+type DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
-EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]
+type EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]
 """The endpoints last built from a source's targets, by load balancer name and source index.
 
 When one of a thousand targets changes, the others keep their endpoints, which saves time and

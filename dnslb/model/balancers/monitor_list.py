@@ -5,8 +5,6 @@ and its next run is not postponed. The daemon also still accepts its former ID, 
 agents use until they fetch the list again.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, fields

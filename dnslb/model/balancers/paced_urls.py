@@ -9,8 +9,6 @@ or if the operator has set it. The exception is a URL that many names list: to t
 one check, but it becomes one for each name (`default_host.py`), which could overload the server.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
@@ -37,7 +35,7 @@ class _CacheEntry(NamedTuple):
     paced_lb: LoadBalancer
 
 
-PacingCache = dict[str, _CacheEntry]
+type PacingCache = dict[str, _CacheEntry]
 """The cache of `with_paced_urls`, by name. Among thousands of names, few change at a time."""
 
 

@@ -6,8 +6,6 @@ more providers are added, the original one keeps those names, and the others per
 ``name@provider``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
@@ -26,7 +24,7 @@ class ZoneHolder(NamedTuple):
     """Whether the assignment is permanent, because the zone has had several providers."""
 
 
-HolderMap = Mapping[str, ZoneHolder]
+type HolderMap = Mapping[str, ZoneHolder]
 """Maps each zone to the provider whose names in it have no ``@provider`` suffix.
 
 An entry also covers subzones, and the key "" covers all other zones. The mapping is empty if the

@@ -1,7 +1,5 @@
 """Copies of checks and load balancers without secrets, for the journal and for stored digests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer

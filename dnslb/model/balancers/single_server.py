@@ -1,7 +1,5 @@
 """Recognizes and describes the names that have only one server, and so cannot be drained."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from dnslb.api.text import join_limited

@@ -1,7 +1,5 @@
 """Parsing of site names. A site is a group of endpoints that can fail or be drained together."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

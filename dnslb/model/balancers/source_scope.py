@@ -3,8 +3,6 @@
 The functions take a file's path, or a canonical ``k8s://`` URL (`KubernetesSource.place`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from urllib.parse import parse_qsl
 

@@ -5,8 +5,6 @@ fields are sent to agents and members, and stored in the journal. The Go program
 `dnslb.sources.receiver.reason_text`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 

@@ -7,8 +7,6 @@ weak password. The metrics, which need no login, therefore omit it.
 Redacting a result again does not change it, so a replay of the journal computes the same ids.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -4,8 +4,6 @@ dnslb cannot know which argument, parameter or word of ``send`` is the secret. S
 counts, unless it is short or has a form that is usually public, such as an option's name.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterator

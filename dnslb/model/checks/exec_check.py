@@ -1,7 +1,5 @@
 """Parsing of exec checks, which run a command: ``exec://ADDRESS[:PORT]/PROGRAM ARGUMENTS``."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

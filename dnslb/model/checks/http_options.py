@@ -1,7 +1,5 @@
 """Options of http and https checks: method, headers, expected body and TLS verification."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -11,13 +9,13 @@ from dnslb.errors import InvalidValue, require_one_of
 from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.redaction import header_secrets
 
-Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
+type Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
 REGEX_PREFIX = "regex:"
 """The prefix that marks ``body`` as a regular expression."""
 BODY_LENGTH_MAX = 1000
 HEADERS_MAX = 50
-ClientCertificate = tuple[str, str]
+type ClientCertificate = tuple[str, str]
 """The paths of a client certificate and its key, on the machine that runs the check."""
 AGENT_CERTIFICATE: ClientCertificate = ("", "")
 """Stands for the client certificate on a remote agent's own command line.

@@ -1,7 +1,5 @@
 """What a Redis server reports about its role, to tell the real primary from another one."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ application fails. Only positive evidence counts: nginx's cache shows no sign by
 ``Server`` header alone proves nothing. Header names are in lower case throughout.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC
@@ -14,9 +12,9 @@ from email.utils import parsedate_to_datetime
 from typing import Literal
 
 Origin = Literal["cache", "file", "proxy"]
-OriginSign = Literal[Origin, "stale", "none"]
+type OriginSign = Literal[Origin, "stale", "none"]
 """What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
-OriginNote = Literal[Origin, "stale", "became-file"]
+type OriginNote = Literal[Origin, "stale", "became-file"]
 """What an agent concludes from a check's recent responses. These values are a wire format."""
 STATIC_FILE_ALERT_S = 86_400.0
 """If a checked page changes from a dynamic response to a static file, dnslb warns for this long.

@@ -4,8 +4,6 @@ Such a monitor has the protocol ``tcp``, and names the service in a separate fie
 and digests refer to it by its ``tcp://`` URL, and the Go healthagent only connects to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal, get_args
 

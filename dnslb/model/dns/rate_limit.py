@@ -5,8 +5,6 @@ they use at most half of each limit, so that a withdrawal always has room. The i
 cluster share no counter, so each role has a fixed share.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Failover readiness: problems that would block a DNS write, detected before one is needed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 

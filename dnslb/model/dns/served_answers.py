@@ -1,7 +1,5 @@
 """What the name servers return for one RRset, and what resolvers may still have from them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

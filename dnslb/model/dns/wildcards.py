@@ -1,7 +1,5 @@
 """Finds the wildcard records that cover a name and that creating it would mask (RFC 4592)."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The RRsets that a load balancer may write, for the readiness check."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import RRsetKey
 

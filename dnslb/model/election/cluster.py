@@ -1,13 +1,11 @@
 """Cluster membership as shown to operators, and the commands that manage it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-Role = Literal["leader", "follower", "candidate", "waiting", "standby", "removed", "dry-run"]
-Suffrage = Literal["voter", "nonvoter", "staging"]
+type Role = Literal["leader", "follower", "candidate", "waiting", "standby", "removed", "dry-run"]
+type Suffrage = Literal["voter", "nonvoter", "staging"]
 
 
 class Backup(NamedTuple):

@@ -1,7 +1,5 @@
 """The lease: who may write to DNS, under which fencing token, and until when."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Sequence

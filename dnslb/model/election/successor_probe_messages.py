@@ -3,8 +3,6 @@
 Members exchange these as JSON under the field names below. Unknown fields are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The times in stamps of different leases are not comparable. But a command that a
 applied when another one was issued is the earlier of the two (`drains.md` 5.9).
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from dnslb.model.command_stamp import Stamp

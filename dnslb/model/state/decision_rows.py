@@ -4,8 +4,6 @@ The guard's state holds ages instead of monotonic instants, which are meaningles
 process. The loader adds the time that has passed since it was composed (`leadership.md` 5.6).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
@@ -16,7 +14,7 @@ from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
 
 UNCONFIRMED_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
-LbAddress = tuple[str, str]
+type LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
 PROPAGATION_S_MAX = 600.0
 """How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""

@@ -1,7 +1,5 @@
 """Estimates by how much the largest failover enlarges the stored state (`leadership.md` 3.12)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer

@@ -1,7 +1,5 @@
 """What one instance stores about its own notifications, in a file that no other instance reads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.model.state.notified_incidents import Incident

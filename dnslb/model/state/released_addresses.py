@@ -1,7 +1,5 @@
 """The stored record of a withdrawal that outlasts dnslb's ownership of the name."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """The stored record of a single instance that a cluster has replaced (`leadership.md` 5.3)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.election.lease import FencingToken

@@ -1,7 +1,5 @@
 """The stored form of the watchdog's timers, which outlive a process (`guard.md` 4.15)."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ To store something new, add a field with a default to `State` or to one of its r
 to change. A row is an immutable value that JSON can represent, with wall-clock times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -203,7 +201,7 @@ class RecordDecisions:
         )
 
 
-StateChange = RowChange[State] | RecordDecisions
+type StateChange = RowChange[State] | RecordDecisions
 
 
 def merge_rows[Key, Row](

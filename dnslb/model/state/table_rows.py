@@ -1,7 +1,5 @@
 """The rows of the small tables of `State` and `NotifierState`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

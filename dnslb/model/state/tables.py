@@ -1,7 +1,5 @@
 """A stored value that consists of tables, and the one kind of change that applies to it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """What a list of operator commands would do, as found by running them on a copy of the state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

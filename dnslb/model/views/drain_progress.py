@@ -1,7 +1,5 @@
 """Whether a drain can be judged yet, how far it has come, and which addresses are drained."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

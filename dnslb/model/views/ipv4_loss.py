@@ -1,7 +1,5 @@
 """Describes a name that serves IPv6 clients, but has no healthy address for IPv4 clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

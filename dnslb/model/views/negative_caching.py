@@ -1,7 +1,5 @@
 """Words the notes on deleted records, whose absence resolvers cache (RFC 2308)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.api.text import join_limited

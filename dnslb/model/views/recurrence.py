@@ -1,7 +1,5 @@
 """The counts of failures that are too brief to be reported one by one, but keep recurring."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 STABLE_AFTER_S = 600.0

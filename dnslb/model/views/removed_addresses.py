@@ -4,8 +4,6 @@ They come from the stored records, so every member knows them, also after a rest
 stored for its TTL and an allowance for late name servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

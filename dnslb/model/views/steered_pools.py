@@ -1,7 +1,5 @@
 """Finds the pools and the zone of a steered name in the status."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.steering import SteeredName

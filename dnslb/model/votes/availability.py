@@ -1,7 +1,5 @@
 """Availability statistics: how long an endpoint or load balancer was up, down or unknown."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -9,14 +7,14 @@ lazy from statistics import median
 
 from dnslb.model.votes.health import VerdictState
 
-StateTransition = tuple[float, VerdictState | None]
+type StateTransition = tuple[float, VerdictState | None]
 """A wall-clock time, and the health state that began then.
 
 The state is None while dnslb is not running or does not monitor the endpoint. A week's query
 handles hundreds of thousands of these, and a named tuple is much slower to create and to unpack.
 """
 
-Timelines = dict[str, dict[str, list[StateTransition]]]
+type Timelines = dict[str, dict[str, list[StateTransition]]]
 """State transitions by load balancer name and endpoint id.
 
 The id "" is the load balancer as a whole, which is up while any of its endpoints is.

@@ -4,8 +4,6 @@ Votes are stored and combined as whole byte strings, because looping over ten th
 would be too slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -4,8 +4,6 @@ A response is accepted only if it matches the query, comes from the queried addr
 the query's random source port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

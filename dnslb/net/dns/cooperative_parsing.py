@@ -4,8 +4,6 @@ trio runs all ready tasks before it polls for I/O again, so a checkpoint is not 
 tasks each have several milliseconds of work.
 """
 
-from __future__ import annotations
-
 import trio
 
 INLINE_RECORDS_MAX = 100

@@ -3,8 +3,6 @@
 The queries are sent by `dnslb.net.dns.resolver`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, NamedTuple, Protocol
 

@@ -6,8 +6,6 @@ dnspython's `read_resolv_conf` would make dnslb resolve names differently from t
 programs: it ignores ``attempts`` and ``use-vc``, and fails without a ``nameserver`` line.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from dataclasses import dataclass, replace

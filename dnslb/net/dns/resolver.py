@@ -4,8 +4,6 @@ A nonexistent name or record gives an empty result. Any other failure raises `Lo
 if only one of the A and AAAA queries fails: see `LookupResult.failed_rtype`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import random
 import secrets
@@ -32,7 +30,7 @@ from dnslb.net.dns.wire import (
     encode_query,
 )
 
-_Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+type _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 _TRANSPORT_TCP = "tcp"
 _EDNS = "edns"
 _PLAIN_UDP = "plain"

@@ -6,8 +6,6 @@ that is malformed, does not match the request or is not properly signed raises `
 never gives a partial result.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import struct
@@ -17,6 +15,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 import dns.rcode
+lazy from dns import name as dns_name
+lazy from dns.exception import DNSException
 
 MESSAGE_BYTES_MAX = 65_535
 NAME_BYTES_MAX = 255
@@ -107,12 +107,10 @@ def encode_name(name: str) -> bytes:
                 return wire_name
     except KeyError, UnicodeEncodeError:
         pass
-    import dns.exception  # noqa: PLC0415 - lazy: hardly any name needs it
-    import dns.name  # noqa: PLC0415
 
     try:
-        return dns.name.from_text(name).to_wire() or b""
-    except dns.exception.DNSException as error:
+        return dns_name.from_text(name).to_wire() or b""
+    except DNSException as error:
         raise ValueError(str(error)) from error
 
 
@@ -125,9 +123,8 @@ def decode_name(wire_name: bytes) -> str:
         offset += label_length + 1
     if _PLAIN_LABEL_PATTERN.fullmatch(b"".join(labels)):
         return b".".join(labels).decode("ascii")
-    import dns.name  # noqa: PLC0415 - lazy: hardly any name needs it
 
-    return dns.name.from_wire(wire_name, 0)[0].to_text(omit_final_dot=True)
+    return dns_name.from_wire(wire_name, 0)[0].to_text(omit_final_dot=True)
 
 
 def decompress_name(
@@ -270,7 +267,7 @@ def sign_request(msg: bytes, signer: TsigSigner | None, now_s: float) -> DnsRequ
 # ------------------------------------------------------------------------------------ answers
 
 
-Record = tuple[int, bytes, int, int, int, int]
+type Record = tuple[int, bytes, int, int, int, int]
 """A parsed record: section, owner (lowercase wire format), type, TTL, and the start and end offsets
 of its data.
 """

@@ -3,8 +3,6 @@
 The parameter is part of the check's path, so it needs no field in any wire format.
 """
 
-from __future__ import annotations
-
 from dnslb.model.checks.check_secrets import CACHE_BUSTER
 
 _QUERY_SUFFIXES = (f"?{CACHE_BUSTER}", f"&{CACHE_BUSTER}")

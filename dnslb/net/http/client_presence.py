@@ -1,7 +1,5 @@
 """Detects whether the client of a request has gone, as opposed to having half-closed its side."""
 
-from __future__ import annotations
-
 import select
 
 import trio

@@ -1,12 +1,9 @@
 """Request and response types for dnslb's HTTP servers, and request routing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from types import MappingProxyType
 from urllib.parse import parse_qs, unquote, urlsplit
 
 import trio
@@ -16,7 +13,7 @@ from dnslb.net.listeners import PeerIdentity
 TEXT = "text/plain; charset=utf-8"
 JSON_MEDIA_TYPE = "application/json"
 SSE_TYPE = "text/event-stream"
-Headers = tuple[tuple[str, str], ...]
+type Headers = tuple[tuple[str, str], ...]
 """The name and value of each additional response header."""
 
 # Matches a valid HTTP header name (a "token" in RFC 9110 5.6.2).
@@ -47,7 +44,7 @@ class ServerRequest:
     path: str
     """The path as sent, still percent-encoded. See `segments` for the decoded form."""
     query: str = ""
-    headers: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), repr=False)
+    headers: Mapping[str, str] = field(default=frozendict(), repr=False)
     """The headers, with lowercase names. Repeated values are joined by ", " (RFC 9110 5.2)."""
     body: bytes = field(default=b"", repr=False)
     peer: PeerIdentity = PeerIdentity()
@@ -112,7 +109,7 @@ class Response:
         return cls(status, sentence.encode() + b"\n", TEXT, headers)
 
 
-Handler = Callable[[ServerRequest], Awaitable[Response]]
+type Handler = Callable[[ServerRequest], Awaitable[Response]]
 """Handles one request.
 
 It may raise `HttpError`; any other exception is a bug and results in a 500.

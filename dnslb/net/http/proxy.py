@@ -5,8 +5,6 @@ works as in Go (golang.org/x/net/http/httpproxy): it lists domains (including su
 addresses, each with an optional port, and networks. httpx fails on some of these entries.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import urlsplit
 from urllib.request import getproxies

@@ -5,8 +5,6 @@ connections, so that no client can crowd out the others. After `HttpServer.shutd
 outlasts the grace period.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Hashable, Sequence
 

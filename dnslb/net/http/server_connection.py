@@ -1,14 +1,11 @@
 """Handles one client connection of the HTTP/1.1 server, enforcing all size and time limits."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from math import ceil
-from types import MappingProxyType
 
 import h11
 import trio
@@ -118,11 +115,11 @@ class HttpStats:
     rejections: Counter[RejectionReason] = field(default_factory=Counter)
 
 
-Throttle = Callable[[PeerIdentity], float]
+type Throttle = Callable[[PeerIdentity], float]
 """A rate limiter: returns the seconds that a peer must wait, or 0 to admit and count the request.
 """
 
-OnRefused = Callable[[RejectionReason, PeerIdentity, str], None]
+type OnRefused = Callable[[RejectionReason, PeerIdentity, str], None]
 """A callback for each rejection, with a message for the log. It must rate-limit its own logging."""
 
 
@@ -187,7 +184,7 @@ class ClientState:
         self.server_state.on_error(error)
 
 
-SendBytes = Callable[[bytes], Awaitable[None]]
+type SendBytes = Callable[[bytes], Awaitable[None]]
 
 
 class _SerializedSender:
@@ -437,7 +434,7 @@ class HttpServerConnection:
             message = "Too many requests; try again later."
             raise RequestRejected(RejectionReason.THROTTLED, 429, message, retry_headers)
         self._check_body_size(int(headers.get("content-length", 0)))
-        return MappingProxyType(headers)
+        return frozendict(headers)
 
     def _check_body_size(self, body_bytes: int) -> None:
         if body_bytes > self._limits.body_bytes_max:

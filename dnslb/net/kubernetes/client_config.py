@@ -4,8 +4,6 @@ That package is large and slow to import, so only this module imports it, and on
 `dnslb.net.kubernetes.connection` imports this module.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator

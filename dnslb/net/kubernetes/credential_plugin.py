@@ -1,7 +1,5 @@
 """Limits the time of credential plugins, which the `kubernetes` package would wait for forever."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

@@ -4,8 +4,6 @@ For a credential plugin, only the command name and the way it failed are shown. 
 environment and output may contain secrets.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import threading

@@ -1,7 +1,5 @@
 """Chooses the kubeconfig and the context through which a discovery source reads its cluster."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 No error quotes the file, not even a name or a path: after a typo, any value may be a secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,12 +1,9 @@
 """Follows the files that a connection to the API server was configured from. All calls block."""
 
-from __future__ import annotations
-
 import math
 import threading
 from contextlib import suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
@@ -14,9 +11,7 @@ from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.replaced_files import ReplacementWarning, file_signatures
-
-if TYPE_CHECKING:
-    from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
+lazy from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
 
 RELOAD_WAIT_S_MAX = 0.5
 """How long a request waits for new credentials. A slow plugin or mount must not cost the Lease."""

@@ -1,7 +1,5 @@
 """Requests to the Kubernetes API server and its responses, for any kind of object. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple, NoReturn, Protocol
 

@@ -4,14 +4,11 @@ The underlying calls block, so they run in a bounded number of threads. Once its
 cancelled, a thread sends no further request, and its response is discarded.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -21,9 +18,7 @@ from dnslb.net.kubernetes.reloading_connection import ReloadingConnection
 from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.threads import CancellableCall, make_cancellable_call, run_in_thread
 from dnslb.net.system.replaced_files import ReplacementWarning
-
-if TYPE_CHECKING:
-    from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
+lazy from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
 
 CONCURRENT_CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
@@ -180,8 +175,6 @@ def make_connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]
     require_package("Kubernetes election")
 
     def connect() -> ApiServerConnection:
-        from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
-
         return ApiServerConnection(kubeconfig)
 
     return connect

@@ -1,7 +1,5 @@
 """Runs blocking calls in threads, and abandons them when the calling task is cancelled."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Reads the validity period of a bearer token, only in order to warn before it expires."""
 
-from __future__ import annotations
-
 import base64
 import math
 from typing import Annotated
@@ -10,7 +8,7 @@ import msgspec
 
 from dnslb.net.certificate_validity import Validity
 
-_UnixTime = Annotated[float, msgspec.Meta(ge=0, le=2**40)]
+type _UnixTime = Annotated[float, msgspec.Meta(ge=0, le=2**40)]
 
 
 class _Claims(msgspec.Struct):

@@ -1,7 +1,5 @@
 """Runs the Apprise worker. URLs are secrets, so they reach it only through a pipe."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Adds what a service needs for the notification on a phone. Runs in the worker."""
 
-from __future__ import annotations
-
 import html
 from typing import Any
 

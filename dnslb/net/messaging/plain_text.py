@@ -4,8 +4,6 @@ A message quotes servers and operators. Apprise escapes the body for the service
 render markup, but it escapes no title and no mention, and by default shortens nothing.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from bisect import bisect_right

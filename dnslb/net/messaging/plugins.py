@@ -1,7 +1,5 @@
 """Turns a URL into an Apprise plugin with dnslb's settings, or refuses it. Runs in the worker."""
 
-from __future__ import annotations
-
 import re
 from importlib import import_module
 from typing import Any

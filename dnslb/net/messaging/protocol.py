@@ -4,8 +4,6 @@ The request is ``[URLS, MESSAGE, REACHED_TARGETS]``, and the reply has a `Failur
 URL. If the message is null, the URLs are only validated.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

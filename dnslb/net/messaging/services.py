@@ -1,7 +1,5 @@
 """Recognizes the service of a receiver's URL, without loading Apprise."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Adjusts the SMTP client that Apprise sends mail with. Runs in the worker."""
 
-from __future__ import annotations
-
 import smtplib
 from base64 import b64encode
 from typing import Any

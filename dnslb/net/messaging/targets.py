@@ -4,8 +4,6 @@ A URL may have several targets, such as mail addresses or chats. If one of them 
 attempt fails, and the others would get a page again every 15 s.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from hashlib import sha256

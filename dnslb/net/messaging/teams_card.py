@@ -4,8 +4,6 @@ Apprise puts escaped Markdown into a TextBlock. The mobile apps remove a backsla
 characters, and would show one before each dot of a name or address. A TextRun has no Markdown.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 

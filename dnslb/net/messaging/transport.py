@@ -1,7 +1,5 @@
 """Adjusts Apprise's HTTP requests, such as their proxies and trusted CAs. Runs in the worker."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from typing import Any

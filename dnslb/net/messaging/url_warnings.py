@@ -1,7 +1,5 @@
 """Finds the parts of a valid URL that will not work as they appear to. Runs in the worker."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

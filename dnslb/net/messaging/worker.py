@@ -3,8 +3,6 @@
 Apprise blocks and needs tens of megabytes, so only this process imports it.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

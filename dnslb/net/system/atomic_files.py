@@ -1,7 +1,5 @@
 """Replaces a file atomically, so that a reader finds either its old or its new content."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tunes the process's open file limit and memory allocator."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import resource

@@ -3,8 +3,6 @@
 A hung system call cannot be cancelled, so each one runs in its own thread, which can be abandoned.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -3,8 +3,6 @@
 Lines have no timestamp, because journald adds its own.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from typing import TextIO

@@ -1,7 +1,5 @@
 """Writes standard error from a thread, so that a stalled log reader cannot block the event loop."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import logging

@@ -1,7 +1,5 @@
 """Spares the garbage collector the objects that live as long as the process."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@
 missing state.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from pathlib import Path

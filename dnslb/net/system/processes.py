@@ -1,7 +1,5 @@
 """Lists the processes of this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 PROC_DIR = Path("/proc")

@@ -4,8 +4,6 @@ The system's own error often misleads: for a script whose interpreter is missing
 line ends in CRLF, it says that the script does not exist.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from functools import partial

@@ -1,14 +1,12 @@
 """Helps to follow files with credentials, which may be replaced while dnslb runs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from pathlib import Path
 
 log = logging.getLogger(__name__)
 
-FileSignature = tuple[int, int, int] | None
+type FileSignature = tuple[int, int, int] | None
 """Changes when a file is replaced, written to or given other permissions; None if it is missing."""
 
 

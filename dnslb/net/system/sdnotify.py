@@ -4,8 +4,6 @@ Only the event loop pings the watchdog, never a thread, so systemd restarts the 
 hangs. Sending never raises or blocks; the methods return False if a message could not be sent.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Mapping

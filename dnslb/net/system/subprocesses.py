@@ -1,7 +1,5 @@
 """Runs external commands without a shell and with a timeout."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

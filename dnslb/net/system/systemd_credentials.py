@@ -3,8 +3,6 @@
 The service cannot read the originals, so it cannot tell whether one has changed.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

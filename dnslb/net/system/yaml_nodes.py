@@ -4,8 +4,6 @@ Size, depth, alias expansion and time are limited while parsing. Tags never cons
 Error messages never quote the file, because any line may contain a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

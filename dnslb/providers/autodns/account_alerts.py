@@ -3,8 +3,6 @@
 These checks never block a DNS change. If a check fails, its alert is left unchanged.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from datetime import UTC, datetime

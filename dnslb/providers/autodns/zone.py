@@ -5,8 +5,6 @@ status. An unparsable record at a managed name raises an error or blocks that na
 treated as absent. A PATCH body never contains unmanaged records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -22,7 +20,7 @@ from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.providers.autodns.responses import AutoDnsResponse
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
-JsonObject = Mapping[str, object]
+type JsonObject = Mapping[str, object]
 PAGE_SIZE = 1000
 TIMESTAMP_AGE_S_MIN = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
@@ -343,7 +341,7 @@ def _to_ascii(name: str) -> str:
 
 # ------------------------------------------------------------------------------------- a change
 
-PatchBody = dict[str, list[object]]
+type PatchBody = dict[str, list[object]]
 
 
 def build_patch_body(zone: str, edits: Iterable[RRsetEdit]) -> PatchBody:

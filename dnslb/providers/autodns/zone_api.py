@@ -4,8 +4,6 @@ AutoDNS can hold several zones of the same name, so a zone is identified by its 
 server. A change is one PATCH of individual records; the whole zone is never replaced.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from urllib.parse import quote

@@ -4,8 +4,6 @@ Other records are detected with update prerequisites, not queries. A query for a
 CNAME returns only the CNAME, and the response for an unused name may come from a wildcard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from dnslb.model.dns.readiness import Blocker

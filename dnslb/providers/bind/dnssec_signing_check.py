@@ -6,8 +6,6 @@ into the unsigned zone but keeps serving the old signed zone. To detect that, dn
 ownership marker that it has just written.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A marker is written by compare-and-set: a single update replaces it only if it i
 was read. After a conflict it is read and evaluated again (`leadership.md` 2.2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

@@ -6,8 +6,6 @@ REFUSED or a failed prerequisite. Older versions and other servers may evaluate 
 first; a permission that is missing for only some names then goes unnoticed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import dns.rcode

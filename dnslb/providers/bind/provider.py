@@ -5,8 +5,6 @@ it either changes the zone as it was read or changes nothing. Updates are sent o
 known to be alive. If the result cannot be determined, `OutcomeUnknown` is raised.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 from collections.abc import Callable, Collection, Sequence

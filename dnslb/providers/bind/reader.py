@@ -5,8 +5,6 @@ and an inline-signed zone answers from a copy that lags behind the one being upd
 that cannot be interpreted is an error, never an empty result.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -223,7 +221,7 @@ Even that name's own wildcard does not match, because a wildcard does not cover 
 """
 
 
-RtypesByName = Mapping[str, tuple[str, ...]]
+type RtypesByName = Mapping[str, tuple[str, ...]]
 """The record types to query, by name."""
 
 

@@ -4,8 +4,6 @@ This is valid only while SOA polls show that nobody else has changed the zone. I
 edit escapes that check, the prerequisites of an update still keep dnslb from overwriting it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading

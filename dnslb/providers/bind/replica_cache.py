@@ -4,8 +4,6 @@ Dynamic updates show neither a zone's kind nor ``cache-ttl``, so every zone of s
 taken to have replicas with the default; see `dnslb.providers.powerdns.replica_cache`.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

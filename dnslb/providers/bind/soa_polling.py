@@ -3,8 +3,6 @@
 The responses are only hints and their signatures are not checked: at worst, a zone is read again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice

@@ -1,7 +1,5 @@
 """Builds dynamic update messages (RFC 2136) in wire format. No I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass

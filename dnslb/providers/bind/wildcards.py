@@ -7,8 +7,6 @@ wildcard. This leaves the rules for empty non-terminals to the server. If the se
 update, as for a frozen zone, `PrimaryZoneReader.find_wildcard_matches` decides by queries instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from functools import partial
 

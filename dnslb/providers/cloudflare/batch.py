@@ -6,8 +6,6 @@ record. A value is therefore replaced by patching its record. Where that is impo
 replacement record is added in a separate, earlier batch. No operation ever turns the proxy off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -24,7 +22,7 @@ AUTO_TTL_S = 300
 """The API's value for the TTL "Auto", and the TTL that the name servers return for it."""
 TTL_S_MIN = 60
 ENTERPRISE_TTL_S_MIN = 30
-Fields = dict[str, Any]
+type Fields = dict[str, Any]
 
 
 @dataclass

@@ -4,8 +4,6 @@ A CNAME must be the only record at its name (RFC 1034 3.6.2). BIND and Knot repo
 update that breaks this rule and ignore part of it, so providers check the name beforehand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from dnslb.errors import ProviderConflict

@@ -8,8 +8,6 @@ capability is False (`leadership.md` 2.4).
 If two instances both find no marker and write one, both see that when they read back.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace

@@ -1,12 +1,10 @@
 """Formats a provider's HTTP requests and responses for `--dump-http`, without secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from dnslb.model.redaction import REDACTED, Scrubber
 
-DumpCallback = Callable[[str], None]
+type DumpCallback = Callable[[str], None]
 """A callback that receives each HTTP request and response as text, possibly of several lines."""
 
 BODY_LENGTH_MAX = 8192

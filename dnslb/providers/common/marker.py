@@ -8,8 +8,6 @@ A claim uses compare-and-set where the provider has it. Otherwise it reads the m
 and reads it again. Without conditional writes, the routine reads of a zone also check its marker.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A provider passes simulated address withdrawals ("trial withdrawals") through th
 its real writes, and returns what that code refuses as `ZoneReading.blockers`. No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ A managed name with unparsable records, or with more than plain records (a vendo
 delegation), is marked as blocked. It is never treated as having no records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """The interface through which the records of a steered name are read, compared and replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, runtime_checkable
@@ -12,7 +10,7 @@ from dnslb.model.steering import SteeredName
 UNDO_ADVICE = "if dnslb steer wrote it, restore the [steer] table and run dnslb steer undo"
 """For a load balancer whose name still has a steering record. Deleting that would leave a gap."""
 
-PublishedRtypes = Mapping[str, Collection[str]]
+type PublishedRtypes = Mapping[str, Collection[str]]
 """The record types that each used pool publishes."""
 
 

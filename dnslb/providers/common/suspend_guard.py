@@ -1,7 +1,5 @@
 """Stops a write if the machine was suspended after the lease had been checked."""
 
-from __future__ import annotations
-
 from dnslb.errors import ProviderTemporary
 from dnslb.model.current_time import Now
 

@@ -1,7 +1,5 @@
 """Runs the operator's DNS command, and turns its failures into provider errors without secrets."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Sequence

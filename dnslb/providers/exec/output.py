@@ -4,8 +4,6 @@ Any line that is not understood fails the whole read, because a skipped line wou
 record that does not exist.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

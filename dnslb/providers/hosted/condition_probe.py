@@ -5,8 +5,6 @@ stands in for the ownership marker, so the real marker is never involved. The ba
 change only the TTL of the canary's A record.
 """
 
-from __future__ import annotations
-
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.dns.readiness import ConditionalWriteResult
 from dnslb.model.dns.records import RRsetKey

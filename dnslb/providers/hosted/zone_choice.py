@@ -20,8 +20,6 @@ At Cloudflare, dnslb uses the longest active zone, unless an inactive subzone is
 manages the name, or alone has its records.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import (
     AsyncIterator,

@@ -1,7 +1,5 @@
 """Describes what may impair a failover through an octoDNS class, although it works now. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

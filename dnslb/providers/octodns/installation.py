@@ -1,7 +1,5 @@
 """The commands that install the reviewed version of an octoDNS provider class."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

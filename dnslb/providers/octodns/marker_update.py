@@ -4,8 +4,6 @@ A class may use other API calls and permissions for the two. So a new marker get
 which is then changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

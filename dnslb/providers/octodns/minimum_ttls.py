@@ -1,7 +1,5 @@
 """The lowest TTLs that the DNS services behind octoDNS provider classes accept."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 _TTL_MIN_S_BY_PACKAGE = {

@@ -4,11 +4,13 @@ Real writes and the readiness check share this code. Calls into the provider cla
 exception.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
+
+lazy from octodns.provider.plan import Plan, UnsafePlan
+lazy from octodns.record import Delete, Record
+lazy from octodns.zone import Zone
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.cname import CNAME
@@ -124,8 +126,6 @@ class ZonePlanner:
         Two cases are tried: updating every RRset in ``changes_by_key``, and deleting the AAAA
         records of every dual-stack name.
         """
-        from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
-
         aaaa_deletions = [
             Delete(change.existing)
             for key, change in changes_by_key.items()
@@ -135,8 +135,6 @@ class ZonePlanner:
             self._checked_plan(self._populated_zone, self._populated_zone, scenario_changes)
 
     def _checked_plan(self, existing_zone: Any, desired_zone: Any, changes: Iterable[Any]) -> Any:
-        from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
-
         thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLD_SETTINGS}
         # Pass exists=True whatever the provider class reported, so that it never tries to create
         # the zone.
@@ -165,9 +163,6 @@ class ZonePlanner:
         A provider class validates every desired record, so an unrelated record that it can read but
         not write would block the whole zone.
         """
-        from octodns.record import Record  # noqa: PLC0415 - lazy, as above
-        from octodns.zone import Zone  # noqa: PLC0415
-
         desired_zone = Zone(self._populated_zone.name, [])
         if self._populated_zone.root_ns and getattr(self._provider, "SUPPORTS_ROOT_NS", False):
             desired_zone.add_record(self._populated_zone.root_ns, lenient=True)

@@ -3,8 +3,6 @@
 That decides whether the operator must wait for a TTL before stopping the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.errors import ProviderConflict

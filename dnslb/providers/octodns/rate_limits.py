@@ -1,7 +1,5 @@
 """The API rate limits of the DNS services behind octoDNS provider classes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit

@@ -1,7 +1,5 @@
 """Detects a zone that takes too long, or too many API calls, to read for a failover. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Decides what to write back after a class has deleted records and failed to recreate them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from dnslb.model.dns.records import RRsetKey

@@ -4,8 +4,6 @@ The evidence is the same as in `dnslb.providers.hosted.zone_choice`, but it appl
 once, because an octoDNS class can use only one of these zones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dnslb.model.cname import MANAGED_RTYPES

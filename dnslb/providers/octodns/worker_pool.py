@@ -4,8 +4,6 @@ Secrets are passed only through stdin and are redacted from all output. Every pr
 reaped. If a worker does not respond to a write task, the outcome is unknown.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -233,7 +231,7 @@ def to_provider_error(failure: TaskFailure, scrubber: SecretScrubber) -> Provide
 PROCESSES_MAX = 4
 
 
-RenewCallback = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
+type RenewCallback = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
 
 
 class WorkerPool:

@@ -7,8 +7,6 @@ secrets.
 The tags are explicit because a running daemon may start a worker from an upgraded installation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
@@ -22,7 +20,7 @@ from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 
-FailureKind = Literal["temporary", "refused", "conflict", "unknown"]
+type FailureKind = Literal["temporary", "refused", "conflict", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +85,9 @@ class ApplyPlanTask(msgspec.Struct, frozen=True, tag="Change"):
     """The task to apply the most recent plan. The worker responds with `ApplyPlanResult`."""
 
 
-Task = LoadClassTask | ListZonesTask | ReadZoneTask | PlanEditsTask | TryEditsTask | ApplyPlanTask
+type Task = (
+    LoadClassTask | ListZonesTask | ReadZoneTask | PlanEditsTask | TryEditsTask | ApplyPlanTask
+)
 
 
 class TaskRequest(msgspec.Struct, frozen=True):

@@ -4,14 +4,12 @@ octoDNS passes a plan to the class and leaves the writing to it. A class that is
 assumed to have the riskiest behaviour.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
 from dnslb.errors import ProviderRefusal
 
-WriteBehaviour = Literal["rrset", "gap", "zone"]
+type WriteBehaviour = Literal["rrset", "gap", "zone"]
 WRITE_BEHAVIOURS: tuple[WriteBehaviour, ...] = ("rrset", "gap", "zone")
 """The write behaviours, from safest to riskiest.
 

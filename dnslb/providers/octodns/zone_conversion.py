@@ -1,7 +1,5 @@
 """Converts an octoDNS zone object into dnslb's record types. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """A typed client for the parts of the PowerDNS HTTP API (v1) that dnslb uses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from urllib.parse import urlencode

@@ -3,8 +3,6 @@
 The code is fixed. The configuration contributes only whole numbers, and strings through `_quote`.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable

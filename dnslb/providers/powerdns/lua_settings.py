@@ -3,8 +3,6 @@
 Only the server whose API dnslb uses can be checked. The trial of ``steer apply`` covers the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple

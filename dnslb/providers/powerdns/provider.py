@@ -1,7 +1,5 @@
 """The PowerDNS provider, which uses the server's HTTP API (v1)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from math import inf

@@ -11,8 +11,6 @@ The backend must support that search. Any malformed record at a managed name the
 From 5.0, a zone is read as a whole only for more than 16 names, or for a possible wildcard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 

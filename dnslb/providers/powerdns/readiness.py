@@ -1,7 +1,5 @@
 """Detects PowerDNS zone and server settings that would make a failover harmful or ineffective."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 

@@ -5,8 +5,6 @@ database that changes underneath does not clear that cache. A replica can theref
 records to dnslb while resolvers still get the old ones, with their full TTL.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dnslb.errors import ProviderError

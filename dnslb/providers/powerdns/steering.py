@@ -1,7 +1,5 @@
 """Steers a name at PowerDNS, with a Lua record."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.errors import ProviderRefusal

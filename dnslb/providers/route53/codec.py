@@ -3,8 +3,6 @@
 The parsers raise ValueError for a document that is malformed or incomplete.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

@@ -5,8 +5,6 @@ in a thread, when the first request is signed. botocore also refreshes temporary
 when they are used, so a source that fails or hangs must not stop requests before they expire.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable
@@ -15,6 +13,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import trio
+lazy from botocore.auth import SigV4Auth
+lazy from botocore.awsrequest import AWSRequest
+lazy from botocore.exceptions import ConfigParseError, ProfileNotFound
+lazy from botocore.session import Session
 
 from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.providers.common.http_api import Authorization
@@ -120,8 +122,6 @@ class AwsSigner:
         secrets = tuple(filter(None, (keys.access_key, keys.secret_key, keys.token)))
         for secret in secrets:
             self._mask_secret(secret)
-        from botocore.auth import SigV4Auth  # noqa: PLC0415 - lazy: an optional dependency
-        from botocore.awsrequest import AWSRequest  # noqa: PLC0415
 
         request = AWSRequest(method, url, data=body)
         SigV4Auth(keys, "route53", signing_region(self._url)).add_auth(request)
@@ -175,8 +175,6 @@ class AwsSigner:
 
     def _fetch_credentials(self, *, should_search: bool = False) -> _IssuedCredentials:
         """Return the current credentials; ``should_search`` searches the chain first. Blocks."""
-        from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
-
         source = None if should_search or self._credentials is None else self._credentials.source
         try:
             signing_region(self._url)  # The first call reads files, so make it in this thread.
@@ -213,8 +211,6 @@ class AwsSigner:
         return credentials
 
     def _create_session(self) -> Any:
-        from botocore.session import Session  # noqa: PLC0415 - lazy: an optional dependency
-
         session = Session(profile=self._profile)
         if self._file is not None:
             session.set_config_variable("credentials_file", str(self._file))

@@ -1,7 +1,5 @@
 """Recognizes Route 53 record sets that are more than plain records, which dnslb never changes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from dnslb.model.dns.readiness import Blocker

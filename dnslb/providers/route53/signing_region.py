@@ -1,10 +1,12 @@
 """Finds the region for which requests to a Route 53 endpoint must be signed."""
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import product
 from urllib.parse import urlsplit
+
+lazy from botocore.endpoint_provider import EndpointProvider
+lazy from botocore.exceptions import EndpointResolutionError
+lazy from botocore.loaders import Loader
 
 DEFAULT_REGION = "us-east-1"
 
@@ -16,10 +18,6 @@ def signing_region(url: str) -> str:
     A host that the rules do not know, such as a VPC endpoint, gets the region of the endpoint with
     which it shares the longest domain, or else `DEFAULT_REGION`.
     """
-    from botocore.endpoint_provider import EndpointProvider  # noqa: PLC0415 - lazy: optional
-    from botocore.exceptions import EndpointResolutionError  # noqa: PLC0415
-    from botocore.loaders import Loader  # noqa: PLC0415
-
     loader = Loader()
     host = urlsplit(url).hostname or ""
     partitions = loader.load_data("partitions")

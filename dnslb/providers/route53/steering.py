@@ -1,7 +1,5 @@
 """Steers a name at Route 53, with weighted, geolocation or latency aliases to its pools."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -30,7 +28,9 @@ _FIELD_BY_KIND = {
     "default": "GeoLocation/CountryCode",
 }
 
-ChangeRecordSets = Callable[[str, str, Sequence[RecordSet], Sequence[RecordSet]], Awaitable[None]]
+type ChangeRecordSets = Callable[
+    [str, str, Sequence[RecordSet], Sequence[RecordSet]], Awaitable[None]
+]
 """Sends one batch, given the zone, a description, the deletions and the creations."""
 
 

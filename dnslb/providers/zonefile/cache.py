@@ -1,7 +1,5 @@
 """Reads, parses and caches zone files, and notices when someone else has edited one."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace

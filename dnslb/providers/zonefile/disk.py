@@ -5,8 +5,6 @@ if its content is unchanged since it was read. OS errors are converted to `Provi
 synchronous functions here may block and must run in threads.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib
@@ -537,13 +535,13 @@ POLL_INTERVAL_S = 2.5
 POLL_SHARE_MAX = 0.02
 """The maximum fraction of time spent polling files; with many zones, the interval grows."""
 
-FileSignatures = tuple[tuple[int, ...] | None, ...]
+type FileSignatures = tuple[tuple[int, ...] | None, ...]
 """The metadata signatures of a zone's file and its included files; None for a missing file."""
-GetSignatures = Callable[[str], tuple[FileSignatures, FileSignatures | None]]
+type GetSignatures = Callable[[str], tuple[FileSignatures, FileSignatures | None]]
 """A function that returns the metadata of a zone's files twice: as it is now, and as it was when
 dnslb last read or wrote them. It may block.
 """
-SignaturesByZone = dict[str, FileSignatures]
+type SignaturesByZone = dict[str, FileSignatures]
 
 
 def total_size_bytes(signatures: FileSignatures) -> int:

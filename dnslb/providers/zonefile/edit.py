@@ -5,8 +5,6 @@ owner or TTL from a line that would be removed, one of our remaining lines is pu
 none remains, the change is refused: unmanaged text is never modified.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -38,7 +36,7 @@ _SIMPLE_RECORD_RE = re.compile(
     re.IGNORECASE,
 )
 
-EntryIndexes = dict[str, list[int]]
+type EntryIndexes = dict[str, list[int]]
 """The indexes into `ZoneText.entries` of each requested name's records."""
 
 

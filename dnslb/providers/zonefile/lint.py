@@ -3,8 +3,6 @@
 Record data is validated only for addresses, so a file that passes may still be rejected.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections import Counter

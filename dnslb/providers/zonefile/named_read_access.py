@@ -4,8 +4,6 @@
 The check uses the world-readable data in /proc. If in doubt, the file is assumed to be readable.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

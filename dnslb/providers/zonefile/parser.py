@@ -5,8 +5,6 @@ lib/isc/lex.c, lib/dns/master.c). It does no I/O. Input is decoded as Latin-1, s
 one byte, and joining the texts of all entries reproduces the file exactly.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Literal, NamedTuple, NoReturn
@@ -72,7 +70,7 @@ _SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_80
 _BYTE_ORDER_MARK = "\xef\xbb\xbf"
 _UTF_16_BOMS = ("\xff\xfe", "\xfe\xff")
 
-ReadInclude = Callable[[str], str]
+type ReadInclude = Callable[[str], str]
 """Returns the text of an included file, given its name. Raises `ProviderRefusal` on failure."""
 
 

@@ -4,8 +4,6 @@ It connects the parts that keep the state: `ZoneFileCache` reads, `ZoneFileWrite
 `ReloadQueue` reloads, and `RiskyChangeReviewer` checks that name servers accept the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The readiness check for zone files: dry-runs withdrawals on the file's text. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

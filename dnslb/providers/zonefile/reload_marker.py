@@ -4,8 +4,6 @@ The serial cannot show that. A server that signs the zone, or Knot with ``differ
 keeps its own serial and may ignore a file in which nothing else has changed.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import NamedTuple

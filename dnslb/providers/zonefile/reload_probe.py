@@ -11,8 +11,6 @@ reported as unable to fail over. If it appears later, that may be due to a manua
 report is cleared only once a new test passes.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Awaitable, Callable, Collection
@@ -45,7 +43,7 @@ removed.
 ALERT_AFTER_S = 3.0
 """A reload test that takes longer than this raises an ``info`` alert."""
 
-QueryTxtRecords = Callable[[str, str], Awaitable[Collection[TxtQueryResult]]]
+type QueryTxtRecords = Callable[[str, str], Awaitable[Collection[TxtQueryResult]]]
 """Given a zone and a name, returns the name's TXT records from each server that has the zone."""
 
 

@@ -5,8 +5,6 @@ restart. So a change that might be rejected is watched until a server has loaded
 if none does.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
@@ -33,15 +31,15 @@ ROLLBACK_ALERT_TTL_S = 600.0
 _RETRY_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, jitter=0.2)
 
 
-RiskyChange = tuple[RRsetKey, int | None]
+type RiskyChange = tuple[RRsetKey, int | None]
 """A change that a name server might reject: an RRset is created, deleted or given a new TTL.
 
 The value is the RRset's key and its new TTL, which is None for a deletion.
 """
-QuerySerials = Callable[[str], Awaitable[Collection[ServerSerial]]]
+type QuerySerials = Callable[[str], Awaitable[Collection[ServerSerial]]]
 """Queries the name servers of a zone for their serials; returns nothing if there are none to query.
 """
-SerialsByServer = Mapping[str, int]
+type SerialsByServer = Mapping[str, int]
 """SOA serials by server. A server that signs the zone has its own, usually ahead of the file's."""
 
 

@@ -1,7 +1,5 @@
 """Checks, before and after its write, a change that could make a name server reject the zone."""
 
-from __future__ import annotations
-
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Plan, Rollback
 from dnslb.net.clock import Clock

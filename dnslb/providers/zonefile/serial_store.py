@@ -4,8 +4,6 @@ For each zone it stores the newest serial that secondaries may have, and the con
 reloaded. Losing this data costs only one extra reload, so it is saved lazily and without fsync.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading
@@ -22,7 +20,7 @@ from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.ports import Alerts
 
-ZonesGetter = Callable[[], Collection[str]]
+type ZonesGetter = Callable[[], Collection[str]]
 """Returns the zones that this instance currently manages."""
 BYTES_MAX = 64 * 1024 * 1024
 SAVE_INTERVAL_S = 2.0

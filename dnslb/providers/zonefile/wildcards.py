@@ -1,7 +1,5 @@
 """Finds the wildcards in a zone file that answer for names without records."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

@@ -5,8 +5,6 @@ checked against the intended changes. It is renamed over the old file only if th
 byte what was read. All disk access runs in worker threads.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
@@ -40,7 +38,7 @@ In larger files only the new lines are parsed; the rest consists of unchanged, a
 entries.
 """
 CLOSE_TIMEOUT_S = 2.0
-InstallFile = Callable[["PreparedZoneFile"], Awaitable[WriteReceipt]]
+type InstallFile = Callable[[PreparedZoneFile], Awaitable[WriteReceipt]]
 
 
 @dataclass

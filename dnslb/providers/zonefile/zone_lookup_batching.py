@@ -1,7 +1,5 @@
 """Batches zone lookups into one thread call, since a thread switch costs more than a lookup."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -9,10 +7,10 @@ import trio
 
 from dnslb.errors import ProviderError
 
-LookupResult = str | ProviderError | None
-ResultsByName = dict[str, LookupResult]
-RunInThread = Callable[[Callable[[], ResultsByName]], Awaitable[ResultsByName]]
-FindZone = Callable[[str], str | None]
+type LookupResult = str | ProviderError | None
+type ResultsByName = dict[str, LookupResult]
+type RunInThread = Callable[[Callable[[], ResultsByName]], Awaitable[ResultsByName]]
+type FindZone = Callable[[str], str | None]
 
 
 @dataclass(slots=True)

@@ -3,8 +3,6 @@
 Permissions in etcd are granted per key, so a refused key costs only its own agent's vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import trio

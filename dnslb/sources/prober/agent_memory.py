@@ -3,8 +3,6 @@
 One-off checks and dry runs read it too, so that they judge a server as the agent does.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

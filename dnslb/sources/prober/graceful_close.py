@@ -4,8 +4,6 @@ A check is decided by the status line, while the rest of the response may still 
 Closing at once would make the server's remaining writes fail.
 """
 
-from __future__ import annotations
-
 import math
 import select
 import socket

@@ -4,8 +4,6 @@ A TLS handshake costs milliseconds of CPU at both ends. If more were started tha
 time, all of them would time out and none would ever succeed.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container
 from typing import NamedTuple

@@ -14,8 +14,6 @@ its clients to disconnect:
   period.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

@@ -10,8 +10,6 @@ If the address gets no such pause, because its other websites work, `PATIENCE_S`
 The status of a confirmed limiter is then treated like a 429.
 """
 
-from __future__ import annotations
-
 import math
 
 PAUSE_S = 1.1

@@ -18,8 +18,6 @@ ban. That ban is *presumed*, and the repeat follows `QUIET_S`. `limiter_rules.py
 status is then the websites' own.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable

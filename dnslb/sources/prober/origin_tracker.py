@@ -2,8 +2,6 @@
 static file, judging from its successful responses. No I/O.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ An unchanged up vote does not show when a website was last checked. That matters
 While all checks pass, reports stay the same.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Tracks which HTTP checks of a website pass by following a redirect to HTTPS. No I/O."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 

@@ -7,8 +7,6 @@ status are not paced, because that would delay their checks for nothing.
 It serves the URL checks that keep their quick retry. All others have a `RequestBudget`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from http import HTTPStatus
 

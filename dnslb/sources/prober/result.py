@@ -4,8 +4,6 @@ The same failure always yields the same text, because a changed text is reported
 of local resources yields "not checked" (``healthy`` is None), never "down".
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """A JSON file in the state directory, in which the prober remembers something across restarts."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Raises alerts for the certificates that agents present, which their own hosts can only log."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from dnslb.api.alert_kinds import Kind

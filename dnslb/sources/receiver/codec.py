@@ -8,13 +8,10 @@ and statuses in the same order that do not name the protocol. The *rich* format 
 attributed to one monitor and they disagree, the vote is unknown.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 from typing import Literal
 
 import msgspec
@@ -75,7 +72,7 @@ class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_JSON_KEYS):
     did_change: bool = False
 
 
-MatchedBy = Literal["id", "position", "address"]
+type MatchedBy = Literal["id", "position", "address"]
 
 _decode_statuses = msgspec.json.Decoder(list[LegacyStatus]).decode
 _decode_report = msgspec.json.Decoder(WireReport).decode
@@ -424,10 +421,10 @@ def encode_statuses(
     *,
     changed_indexes: Container[int] = (),
     is_complete: bool = False,
-    expiries_by_index: Mapping[int, float] = MappingProxyType({}),
-    origins_by_index: Mapping[int, OriginNote] = MappingProxyType({}),
+    expiries_by_index: Mapping[int, float] = frozendict(),
+    origins_by_index: Mapping[int, OriginNote] = frozendict(),
     https_redirects: Container[int] = (),
-    pass_ages_s: Mapping[int, float] = MappingProxyType({}),
+    pass_ages_s: Mapping[int, float] = frozendict(),
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 

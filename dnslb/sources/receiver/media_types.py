@@ -4,8 +4,6 @@ A receiver ignores an unknown type in ``Accept``, and sends the Go programs' lis
 does. With a parameter, both sides can tell another release of dnslb from a Go program.
 """
 
-from __future__ import annotations
-
 import re
 
 PROTOCOL_VERSION = 2

@@ -4,8 +4,6 @@ A field is omitted if it has its default. An agent skips a check with a field or
 not know, so it never runs another check than the configured one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

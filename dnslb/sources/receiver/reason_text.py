@@ -8,8 +8,6 @@ them. Operators read the text of `dnslb.model.checks.check_failure_reason`.
 Any other text, such as an error of the Go agent, is the detail of the kind ``other``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -6,8 +6,6 @@ in the configuration. Any other request is rejected, counted and logged, and doe
 agents.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 from collections import Counter
@@ -289,7 +287,7 @@ LIST_PROPAGATION_S = 120.0
 four of their sync intervals.
 """
 
-GetAgentNames = Callable[[], Collection[str]]
+type GetAgentNames = Callable[[], Collection[str]]
 
 
 class HealthdReceiver:

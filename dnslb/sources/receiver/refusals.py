@@ -3,8 +3,6 @@
 Without them, such an agent would only appear as not reporting, with the cause buried in the logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 

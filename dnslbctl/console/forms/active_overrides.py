@@ -3,8 +3,6 @@
 A second drain replaces the first only if it has the same reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ An approval applies only to the exact change that was shown: its id is a digest 
 any other change has another id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 

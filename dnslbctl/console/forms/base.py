@@ -4,8 +4,6 @@ A form stays bound to the object that it was opened for. It is evaluated again a
 every update from the daemon. Risky commands need an explicit confirmation.
 """
 
-from __future__ import annotations
-
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

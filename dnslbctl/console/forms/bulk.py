@@ -3,8 +3,6 @@
 Endpoints for which the daemon would refuse the command are skipped, and the rest are applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

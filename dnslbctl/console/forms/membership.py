@@ -4,8 +4,6 @@ The leader's quorum rules are applied to the console's view of the voters. The l
 command again against its own log.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Forms for the drain, force, pause, resume and sync commands. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The choice between one endpoint, its server in all names, and its site. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Forms that drain, force or clear a server in all its names, with one command. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,18 +1,14 @@
 """Sends a form's requests, each exactly once, and collects the outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from dnslb.api.text import and_more
 from dnslbctl.client import Failed, Refused, Unreached
 from dnslbctl.console.forms import membership
-
-if TYPE_CHECKING:
-    from dnslbctl.console.connection import DaemonConnection
-    from dnslbctl.console.forms.base import FormEvaluation, FormRequest, RowRequest
+lazy from dnslbctl.console.connection import DaemonConnection
+lazy from dnslbctl.console.forms.base import FormEvaluation, FormRequest, RowRequest
 
 PARALLEL_REQUESTS_MAX = 8
 """The maximum number of concurrent requests. Each blocks until its command has taken effect."""

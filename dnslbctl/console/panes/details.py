@@ -4,10 +4,7 @@ This module looks the row up in the view model, and `dnslbctl.render` renders it
 explanations, such as `why`, are fetched from the daemon instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from types import MappingProxyType
 
 from dnslb.api import messages
 from dnslbctl.console.folded_rows import FoldKey
@@ -25,8 +22,8 @@ from dnslbctl.state.held_withdrawals import held_withdrawals
 from dnslbctl.state.server_index import ServerKey
 from dnslbctl.text.output import Line, sanitize
 
-VotesByAgent = Mapping[str, messages.AgentVote]
-NO_VOTES: VotesByAgent = MappingProxyType({})
+type VotesByAgent = Mapping[str, messages.AgentVote]
+NO_VOTES: VotesByAgent = frozendict()
 """The placeholder for detailed votes that have not been fetched yet."""
 
 

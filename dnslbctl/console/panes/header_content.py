@@ -4,8 +4,6 @@ The status label is the `headline` that `dnslbctl status` shows, unless the cons
 connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

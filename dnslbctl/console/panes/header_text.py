@@ -3,8 +3,6 @@
 The content of the header and tabs comes from `header_content`.
 """
 
-from __future__ import annotations
-
 from rich.style import Style
 from rich.text import Text
 
@@ -15,7 +13,7 @@ from dnslbctl.console.rows import REVIEW_LABEL, RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import CLICK_ACTION_KEY
 
-KeyHint = tuple[str, str, str]
+type KeyHint = tuple[str, str, str]
 """One entry of the key bar: key, label and action."""
 
 _GLOBAL_HINTS: tuple[KeyHint, ...] = (

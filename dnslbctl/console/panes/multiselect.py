@@ -3,8 +3,6 @@
 Marks belong to row keys rather than positions, so rows that appear later are not marked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Divides the screen's lines among stacked panes according to their content. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The row lists of the five panes: their filters, sort orders, marks and cursors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 A filter is a list of words that must all occur in a row's text, in any order and ignoring case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslb.api import messages

@@ -1,7 +1,5 @@
 """Finds what the selected row refers to, such as an alert, a server or a member. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 
 from dnslb.api import messages

@@ -1,7 +1,5 @@
 """Base classes for the main screen and for modal screens, tuned for fast repaints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 If the daemon's reply is lost, the screen reports that the outcome is unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import ClassVar, Literal
@@ -27,10 +25,10 @@ from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.text.output import Line, sanitize, text_of
 
-FormState = Literal["opening", "open", "sent", "done"]
-FormEvaluator = Callable[[Form, dict[str, str]], FormEvaluation]
-SendCommands = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
-FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
+type FormState = Literal["opening", "open", "sent", "done"]
+type FormEvaluator = Callable[[Form, dict[str, str]], FormEvaluation]
+type SendCommands = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
+type FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
 _YES_INPUTS = ("y", "yes")
 _OUTCOME_LINES_MAX = 6
 """The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""

@@ -1,7 +1,5 @@
 """The modal list of open and past incidents, and of the other failures of servers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """A modal page of text, used for help, details and the daemon's explanations."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import ClassVar
@@ -18,7 +16,7 @@ from dnslbctl.console import background
 from dnslbctl.console.screens.base import OverlayScreen
 from dnslbctl.text.output import sanitize
 
-FetchPage = Callable[[int], Awaitable[Text]]
+type FetchPage = Callable[[int], Awaitable[Text]]
 
 
 class TextPageScreen(OverlayScreen):

@@ -1,7 +1,5 @@
 """A modal page of suggested shell commands that can be selected and copied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar
 

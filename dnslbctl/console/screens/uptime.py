@@ -1,7 +1,5 @@
 """A page with the uptime of servers, whose period a key selects."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import cycle

@@ -1,7 +1,5 @@
 """The table of the Events pane."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

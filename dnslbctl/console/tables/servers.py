@@ -1,7 +1,5 @@
 """The table of the Endpoints pane while it lists servers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dnslb.api import messages

@@ -1,7 +1,5 @@
 """The base class of the panes' tables, and their columns."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Textual repaints whole widgets with full colour codes, which is about 20 kB/s on
 screen. That saturates a slow link and delays keys.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterator, Sequence
@@ -32,7 +30,7 @@ _ALTERNATE_SCREEN_PREFIX = "\x1b[?1049"
 _RESENT_CELLS_MAX = 8
 """The longest run of unchanged cells that is resent, since a cursor move would cost as much."""
 
-_Cell = tuple[str, str]
+type _Cell = tuple[str, str]
 """One screen cell: its style and its character."""
 
 

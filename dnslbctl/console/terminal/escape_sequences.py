@@ -4,8 +4,6 @@ If the remaining bytes arrive late, Textual treats the first byte as the escape 
 close a form.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

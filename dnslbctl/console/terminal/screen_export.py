@@ -1,7 +1,5 @@
 """Saves the screen as a text file, for pasting into an incident channel."""
 
-from __future__ import annotations
-
 import os
 
 from textual.screen import Screen

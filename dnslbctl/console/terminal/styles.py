@@ -4,8 +4,6 @@ Symbols and words carry the meaning, and colour only supports it. The colours fo
 palette, which is distinguishable with all common kinds of colour blindness.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Defines the console's dark and light Textual themes. Text styles are in `styles`."""
 
-from __future__ import annotations
-
 from textual.theme import Theme
 
 from dnslbctl.console.terminal.styles import DARK_PALETTE, LIGHT_PALETTE, Palette

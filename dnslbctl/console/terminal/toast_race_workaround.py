@@ -5,8 +5,6 @@ remaining time. If the toast expires between these two steps, the timer gets a n
 and loops forever without yielding to the event loop.
 """
 
-from __future__ import annotations
-
 from textual.notifications import Notification
 
 _TIME_LEFT_S_MIN = 0.1

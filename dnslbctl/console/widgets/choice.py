@@ -1,7 +1,5 @@
 """A radio-button widget, operated with the mouse or through the form's key bindings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rich.style import Style

@@ -1,7 +1,5 @@
 """The heading and size of a column in a list of rows."""
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 
 

@@ -1,7 +1,5 @@
 """The pane widget: a bordered list of rows, with the details of the selected row below it."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from textual.app import ComposeResult

@@ -5,8 +5,6 @@ endpoint. Textual's DataTable needs over 20% of a core to keep 10,000 rows curre
 repaints only the lines that changed.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container, Hashable, Sequence
 from functools import lru_cache

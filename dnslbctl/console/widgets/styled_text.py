@@ -1,7 +1,5 @@
 """A text widget that repaints only when its text changes, and relayouts only when its size does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rich.cells import cell_len

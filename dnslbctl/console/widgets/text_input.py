@@ -1,7 +1,5 @@
 """A single-line text input that handles keys strictly in the order of arrival."""
 
-from __future__ import annotations
-
 from textual.binding import Binding
 from textual.events import Key
 from textual.widgets import Input

@@ -1,7 +1,5 @@
 """Measures the console on a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import pty
 import termios

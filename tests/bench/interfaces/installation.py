@@ -1,7 +1,5 @@
 """One release of dnslb with zone files and three servers, in a network namespace of its own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Measures the CPU time that an action costs a client and the daemon."""
 
-from __future__ import annotations
-
 import resource
 import statistics
 import time

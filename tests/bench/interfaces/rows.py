@@ -1,7 +1,5 @@
 """The groups of rows. Each leaves all servers healthy and published."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable

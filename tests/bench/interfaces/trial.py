@@ -1,7 +1,5 @@
 """Collects the rows of one installation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.bench.interfaces.installation import Installation

@@ -1,7 +1,5 @@
 """Runs another release of dnslb from its wheel, for comparisons within one run."""
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import tempfile

@@ -1,7 +1,5 @@
 """Web servers that fail in three ways, and recover."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Formats the measurements as a table, with the ratios first."""
 
-from __future__ import annotations
-
 import statistics
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

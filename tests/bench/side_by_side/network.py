@@ -1,7 +1,5 @@
 """A private network namespace in which hosts can become unreachable. Loopback only; needs root."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

@@ -5,8 +5,6 @@ failures and recoveries; the observer records when the responses follow them, an
 that are otherwise wrong.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 _A_RECORD_BYTES = 16  # octets of an A record whose name is a pointer

@@ -4,8 +4,6 @@ All of them serve the same names with the same addresses, which they check by HT
 loopback only, at high ports, without recursion, notifications and zone transfers.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """One round of the comparison: all programs see the same failures at the same time."""
 
-from __future__ import annotations
-
 import random
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """Queries all programs for the same name at the same instants, and records their responses."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket
@@ -26,7 +24,7 @@ _IDLE_QUERY_TICKS = 5
 On a small machine, more queries would delay what is being measured.
 """
 
-TimedActions = Iterable[tuple[float, Callable[[], None]]]
+type TimedActions = Iterable[tuple[float, Callable[[], None]]]
 """What to do, each so many seconds after the begin."""
 
 

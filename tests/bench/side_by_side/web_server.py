@@ -5,8 +5,6 @@ Run as a separate process: ``web_server.py PORT ADDRESS...``. It starts listenin
 exits when standard input is closed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import selectors

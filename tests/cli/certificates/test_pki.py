@@ -1,7 +1,5 @@
 """OpenSSL and dnslb's TLS code accept the certificates of ``dnslb pki``, and reject others."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil
@@ -28,7 +26,7 @@ from tests.net.handshake import HOST, run_handshake
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 DAY_S = 86_400.0
 MEMBER_FLAGS = ("-role", "member", "-host", HOST, "--host=[2001:db8::1]", "-host", "192.0.2.1")
 

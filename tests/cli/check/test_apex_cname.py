@@ -1,7 +1,5 @@
 """``dnslb check`` finds CNAME load balancers at a zone's apex by querying a real `named`."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.cli.check import apex_cname_warning

@@ -3,8 +3,6 @@
 Its output for whole configurations is in tests/cli/approved/check-*.txt.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator, Sequence
@@ -18,7 +16,7 @@ from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from tests.system.ports import free_port
 from tests.system.servers.web_servers import WebServers
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 VALID_CONFIG = """
 election = "singleton"
 instance-identifier = "one"

@@ -1,7 +1,5 @@
 """What ``dnslb check`` reports for health paths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,7 +17,7 @@ from tests.config.loading import ConfigLoader
 from tests.sources.prober.endpoints import make_responder, make_server_tls_context, run_endpoint
 
 SET_HOST_HEADER_ADVICE = 'set host-header = "www.example.org"'
-RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
+type RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 
 
 @pytest.fixture

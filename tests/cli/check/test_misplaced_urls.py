@@ -1,7 +1,5 @@
 """``dnslb check`` fails if a URL check passes only without the load balancer's name."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``dnslb check`` shows each name's check, active servers and standbys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

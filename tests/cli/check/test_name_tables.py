@@ -1,7 +1,5 @@
 """``dnslb check`` for an installation whose names are all discovered."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The note of `dnslb check` on long page intervals."""
 
-from __future__ import annotations
-
 from dnslb.cli.check.page_interval import describe_page_interval
 from tests.decide.auto_check_servers import auto_checked_balancer
 

@@ -1,7 +1,5 @@
 """``dnslb check`` suggests ``verify-servers`` for providers that share a zone."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

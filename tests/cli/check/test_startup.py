@@ -1,7 +1,5 @@
 """``dnslb check`` rejects what would make the daemon fail at startup, and leaves nothing behind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from dnslb.net.kubernetes import session
 from tests.config.loading import MINIMAL_ARGV
 from tests.net.certificates import CertificateAuthority
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: []\n"
 
 
@@ -35,7 +33,7 @@ def get_errors(tmp_path: Path, capsys: Capture) -> Callable[..., list[str]]:
     return run_check
 
 
-GetErrors = Callable[..., list[str]]
+type GetErrors = Callable[..., list[str]]
 
 
 @pytest.mark.parametrize("subpath", ["file", "file/state/one", "link"])

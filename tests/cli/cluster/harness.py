@@ -1,7 +1,5 @@
 """Runs the ``dnslb cluster`` commands in a temporary directory."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -14,7 +12,7 @@ from dnslb.election.raft.consensus.log import RaftLog
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.net.clock import wall_s
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 TSIG_KEY = (
     'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
 )

@@ -1,7 +1,5 @@
 """``dnslb cluster``: one file for each host, and what `join` refuses before it changes anything."""
 
-from __future__ import annotations
-
 import socket
 import tomllib
 from pathlib import Path

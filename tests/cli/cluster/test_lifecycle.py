@@ -1,7 +1,5 @@
 """``dnslb cluster`` on hosts that are already set up: renewal, moves and removals."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import json

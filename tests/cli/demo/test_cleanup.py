@@ -1,7 +1,5 @@
 """The demo leaves nothing behind."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The error for a demo member that exits during startup."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

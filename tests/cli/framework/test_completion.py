@@ -1,7 +1,5 @@
 """Shell completion for `dnslb`: the candidates, and the script in a real bash."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Help pages, `dnslb run`, the aliases of -cfg, and errors for mistyped flags and keys."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 
@@ -15,7 +13,7 @@ from dnslb.config.syntax.arguments import format_flag, scan_arguments
 from dnslb.daemon import process
 from dnslb.model.typo_hints import typo_hint
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
@@ -84,7 +82,7 @@ def test_every_spelling_starts_the_daemon_with_the_file(
         return 0
 
     monkeypatch.setattr(process, "run_process", run_process)
-    monkeypatch.setattr("dnslb.daemon.observe.logs.set_up_logging", lambda **_: None)
+    monkeypatch.setattr("dnslb.cli.main.set_up_logging", lambda **_: None)
     assert run(line.split()) == 0
     assert started_ids == ["from-file"]
 

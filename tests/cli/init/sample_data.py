@@ -1,7 +1,5 @@
 """The location of a zone at a local BIND."""
 
-from __future__ import annotations
-
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.verify.dns_query import NameServer
 

@@ -1,7 +1,5 @@
 """``dnslb init`` with the doubles of Cloudflare and Route 53 on loopback."""
 
-from __future__ import annotations
-
 import os
 import tomllib
 from collections.abc import Iterator, Mapping

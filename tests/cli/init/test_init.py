@@ -1,7 +1,5 @@
 """The errors, prompts and generated files of ``dnslb init``, tested without a server."""
 
-from __future__ import annotations
-
 import io
 import sys
 import tomllib
@@ -304,7 +302,7 @@ def type_lines(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     return type_lines
 
 
-TypeLines = Callable[..., None]
+type TypeLines = Callable[..., None]
 
 
 def test_prompt_for_addresses_repeats_after_invalid_input(

@@ -1,7 +1,5 @@
 """Errors about the names given to ``dnslb init`` do not repeat credentials."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.cli.init.main import _parse_names

@@ -1,21 +1,19 @@
 """``dnslb init --notify`` keeps URLs out of the configuration, where the daemon can read them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
 
 from dnslb.cli.init.notify_table import read_notify_arguments, receiver_entries
+from dnslb.config.tables import receivers
 from dnslb.errors import DnslbError
-from dnslb.net.messaging import client
 
 SLACK_URL = "https://hooks.slack.com/services/T0/B0/s3cret"
 
 
 @pytest.fixture
 def arguments(tmp_path, monkeypatch):
-    monkeypatch.setattr(client, "validate_urls", lambda urls: [None] * len(urls))
+    monkeypatch.setattr(receivers, "validate_urls", lambda urls: [None] * len(urls))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("CHAT", f"{SLACK_URL}2")
     Path("secrets").mkdir()

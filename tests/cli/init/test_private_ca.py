@@ -1,7 +1,5 @@
 """``dnslb init --ca``, and a warning that many names get."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -22,7 +20,7 @@ from tests.sources.prober import endpoints
 
 pytestmark = pytest.mark.slow
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 NAMES = [f"n{index}.example.org" for index in range(8)]
 RECORDS = ExistingRecords(("127.0.0.1",))
 

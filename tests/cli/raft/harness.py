@@ -1,7 +1,5 @@
 """A stopped member's Raft directory, and a runner for ``dnslb raft`` commands on it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -17,7 +15,7 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 BOTH_DEAD_FLAGS = ("--dead", "b", "--dead=c")
 
 

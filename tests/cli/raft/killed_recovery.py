@@ -4,8 +4,6 @@ Not a test. ``python -m tests.cli.raft.killed_recovery RAFT-DIR`` copies the dir
 for each statement K, forks a recovery, and prints whether that process was killed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """``dnslb raft recover`` on real directories: its output, refusals, effects and crash safety."""
 
-from __future__ import annotations
-
 import io
 import re
 import resource

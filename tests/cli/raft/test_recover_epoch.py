@@ -1,7 +1,5 @@
 """``dnslb raft recover`` chooses an epoch above those in the zones' ownership markers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

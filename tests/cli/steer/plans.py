@@ -1,7 +1,5 @@
 """Builds the plan of a steered name without a provider."""
 
-from __future__ import annotations
-
 from dnslb.cli.steer.plan import SteeringPlan
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRset, RRsetKey

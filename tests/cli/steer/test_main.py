@@ -1,7 +1,5 @@
 """What ``dnslb steer`` writes and prints, with the Route 53 double and without a daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import AsyncMock

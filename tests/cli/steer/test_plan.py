@@ -1,7 +1,5 @@
 """What ``dnslb steer plan`` shows."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.steering import Pool

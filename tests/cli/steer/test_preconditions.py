@@ -1,7 +1,5 @@
 """``dnslb steer`` refuses a change that the running daemon's state makes unsafe."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

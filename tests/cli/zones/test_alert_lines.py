@@ -1,7 +1,5 @@
 """The plan that ``dnslb init`` runs shows an alert of many names once."""
 
-from __future__ import annotations
-
 from dnslb.cli.zones.alert_lines import alert_lines
 from dnslb.model.views.status import StatusAlert
 

@@ -1,7 +1,5 @@
 """When `dnslb plan` has enough health results to print a plan."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`dnslb plan --apply`: the leader applies exactly the plan shown, or refuses with a reason."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import AsyncIterator

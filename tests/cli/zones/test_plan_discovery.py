@@ -1,7 +1,5 @@
 """``dnslb plan`` waits for endpoints that are discovered, and reports unusable sources."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

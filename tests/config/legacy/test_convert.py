@@ -1,7 +1,5 @@
 """``dnslb config convert`` loses no setting, and its output passes `dnslb check`."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json
@@ -25,7 +23,7 @@ from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.errors import Problem
 from dnslb.net.system.yaml_nodes import parse_yaml
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 GOLDEN_DIR = Path(__file__).parent / "converted"
 SECRET = "hunter2secret"
 EMPTY_ENVIRON: dict[str, str] = {}

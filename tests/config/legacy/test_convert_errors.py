@@ -2,8 +2,6 @@
 secret.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -14,7 +12,7 @@ from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.errors import Problem
 from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"
 
 

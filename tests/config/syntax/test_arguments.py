@@ -1,7 +1,5 @@
 """Argument parsing that matches Go's flag package, and the value types."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing and formatting of durations and percentages, including errors and round trips."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

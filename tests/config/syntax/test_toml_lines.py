@@ -1,7 +1,5 @@
 """Finding the line of a TOML key, checked against known lines and against `tomllib`."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

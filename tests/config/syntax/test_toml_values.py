@@ -1,7 +1,5 @@
 """A formatted TOML value fits on one line, and reads back unchanged."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

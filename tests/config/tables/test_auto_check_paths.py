@@ -1,7 +1,5 @@
 """The keys ``path`` and ``options-path``: what they make agents request, and what they keep."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.digests import digest_parts

@@ -1,7 +1,5 @@
 """The kind of a check depends on how the endpoint is written, and never on its settings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

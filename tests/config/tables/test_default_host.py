@@ -1,7 +1,5 @@
 """Which checks send the load balancer's name, or the steered name, without ``host-header``."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints

@@ -1,7 +1,5 @@
 """No error about an endpoint quotes its query or its command's arguments."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The configuration of exec checks."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

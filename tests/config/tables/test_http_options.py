@@ -1,7 +1,5 @@
 """The configuration of an http check's request and expected response."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The three forms of a load balancer's configuration, and each error with its location."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The keys at the top of the file that are defaults for all names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

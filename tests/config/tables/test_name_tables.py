@@ -1,7 +1,5 @@
 """A [discover] table has a domain, its sources, its limits and the keys of a load balancer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Each error in the [notify] table is reported with its location, and without secrets."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

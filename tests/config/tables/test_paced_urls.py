@@ -1,7 +1,5 @@
 """The default interval of a URL check depends on how many checks its port has."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.changes.config_digests import load_balancer_digests

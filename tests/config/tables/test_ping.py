@@ -1,7 +1,5 @@
 """The configuration of ping checks, and the warning about ping as an exec check."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector

@@ -1,7 +1,5 @@
 """The list ``to`` in [notify]: its entries, and errors that name a receiver but never its URL."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.load import load_config
@@ -15,7 +13,7 @@ SECRET = "s3cretS3cret"
 @pytest.fixture
 def no_worker(monkeypatch):
     """Accept every URL, without the cost of starting Apprise."""
-    monkeypatch.setattr(client, "validate_urls", lambda urls: [None] * len(urls))
+    monkeypatch.setattr(receivers, "validate_urls", lambda urls: [None] * len(urls))
 
 
 def test_entries_are_urls_references_and_commands(loader: ConfigLoader, no_worker, tmp_path):

@@ -1,7 +1,5 @@
 """Service checks in the configuration, and on the wire to agents."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """One zone at several providers: split-horizon views, or the same addresses at two services."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

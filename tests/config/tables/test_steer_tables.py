@@ -1,7 +1,5 @@
 """The errors and warnings of ``[steer]`` tables."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.load import load_config

@@ -1,7 +1,5 @@
 """The `ttl` of a load balancer, and its default at the top of the file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

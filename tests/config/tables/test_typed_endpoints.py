@@ -1,7 +1,5 @@
 """The errors for a name's endpoints, as newcomers type them, show a correction that loads."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.config.loading import ConfigLoader

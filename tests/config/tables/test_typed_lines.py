@@ -1,7 +1,5 @@
 """The errors for lines that newcomers type show the line to write instead."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.load import load_config

@@ -1,7 +1,5 @@
 """The AutoDNS double as a `ZoneService`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A real BIND as a `ZoneService`, behind a proxy that can refuse requests and cut transfers."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

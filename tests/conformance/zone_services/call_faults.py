@@ -1,7 +1,5 @@
 """The part of `ZoneService` that the services without an HTTP double share."""
 
-from __future__ import annotations
-
 from tests.doubles.hosted.api import FakeHostedApi, Fault, RRsets
 
 

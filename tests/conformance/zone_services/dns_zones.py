@@ -1,7 +1,5 @@
 """Reads zone data with dnspython, which is independent of dnslb's parsers."""
 
-from __future__ import annotations
-
 import dns.rdatatype
 import dns.zone
 

@@ -1,7 +1,5 @@
 """A real PowerDNS as a `ZoneService`, behind a proxy that can refuse calls."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import httpx

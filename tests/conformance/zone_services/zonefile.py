@@ -1,7 +1,5 @@
 """A directory of zone files as a `ZoneService`, whose calls are system calls."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,14 +1,12 @@
 """Parses the Prometheus text format into samples."""
 
-from __future__ import annotations
-
 from prometheus_client.parser import text_string_to_metric_families
 
 from dnslb.control.metrics.families import BuildInfo
 from tests.doubles.operations import NOW
 
 BUILD_INFO = BuildInfo("0.1.0", "singleton", "file", "here", NOW.advanced_by(-60))
-Samples = dict[str, dict[tuple[str, ...], float]]
+type Samples = dict[str, dict[tuple[str, ...], float]]
 
 
 def parse_samples(text: str) -> Samples:

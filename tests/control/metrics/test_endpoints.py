@@ -1,7 +1,5 @@
 """The per-endpoint counters, over a sequence of statuses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

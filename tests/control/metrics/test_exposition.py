@@ -1,7 +1,5 @@
 """The exposition format, checked with the parser of the official Prometheus client."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

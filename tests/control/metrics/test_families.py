@@ -1,7 +1,5 @@
 """The metric families: the Go program's, with the same names, types and labels, and our own."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import replace

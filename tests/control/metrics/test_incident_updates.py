@@ -1,7 +1,5 @@
 """The series that describe an open incident as it is now."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

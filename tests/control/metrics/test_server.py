@@ -1,7 +1,5 @@
 """The metrics port reports live while the event loop runs, and ready between start and stop."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

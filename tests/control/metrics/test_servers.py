@@ -1,7 +1,5 @@
 """The series that describe servers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """An alert log for tests, with a manual clock."""
 
-from __future__ import annotations
-
 import io
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The log calls a controller's alert resolved only if its failure is known to be over."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

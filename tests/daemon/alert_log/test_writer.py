@@ -1,7 +1,5 @@
 """Every alert is logged when it fires and when it resolves, within the rate limits."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Three unclean starts in ten minutes raise an alert, until a process has run for ten minutes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import Mock

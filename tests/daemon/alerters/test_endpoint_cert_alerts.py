@@ -1,7 +1,5 @@
 """Expiring endpoint certificates raise one alert a day, until all agents see renewed ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.daemon.alerters.endpoint_cert_alerts import CertificateExpiryAlerter

@@ -1,7 +1,5 @@
 """The real check schedule, against servers that all reject a share of their requests."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

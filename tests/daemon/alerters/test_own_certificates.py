@@ -1,7 +1,5 @@
 """The alerts about the certificates that the daemon presents to etcd, agents and Kubernetes."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import UTC, datetime, timedelta

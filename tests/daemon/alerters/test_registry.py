@@ -1,7 +1,5 @@
 """The registry of alerts from outside the controller: ages, ordering and change notifications."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.daemon.alerters.registry import ActiveAlerts

@@ -1,7 +1,5 @@
 """Which notes on HTTP responses raise a warning."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.daemon.alerters.drained_checks import is_check_drained

@@ -1,7 +1,5 @@
 """Notices and warnings about service checks that pass, but see too little or harm the server."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import Mock
 

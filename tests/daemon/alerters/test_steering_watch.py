@@ -1,7 +1,5 @@
 """The leader alerts if a steered name's answers stay wrong, and never for a change of its pools."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

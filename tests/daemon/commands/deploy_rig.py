@@ -1,7 +1,5 @@
 """Runs operator commands against the real controller, in simulated time and with in-memory DNS."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A name is not deleted while a steering record points to it, or cannot be read."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A name that has only one server does not keep that server from leaving its other names."""
 
-from __future__ import annotations
-
 import pytest
 from trio.testing import MockClock
 

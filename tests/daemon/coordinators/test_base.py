@@ -1,7 +1,5 @@
 """A command that arrives with a new lease is stamped with its real age (`drains.md` 5.9)."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

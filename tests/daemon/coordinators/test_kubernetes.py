@@ -1,7 +1,5 @@
 """The Kubernetes coordinator is wired as configured. No test here contacts a server."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

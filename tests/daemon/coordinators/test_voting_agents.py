@@ -1,7 +1,5 @@
 """Which Raft voters count as agents at once, and which only after a full round of checks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.daemon.coordinators.raft import VotingAgentTracker

@@ -1,7 +1,5 @@
 """A member warns about what it would lack as the leader, before it leads."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

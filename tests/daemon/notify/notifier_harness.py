@@ -1,7 +1,5 @@
 """Runs an `AlertNotifier` with fake stores and receivers."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

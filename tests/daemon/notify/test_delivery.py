@@ -1,7 +1,5 @@
 """Notifications are delivered as the manual describes, and its examples work as written."""
 
-from __future__ import annotations
-
 import json
 import re
 import socketserver

@@ -1,7 +1,5 @@
 """A server that stays down after its drain is reported, even if dnslb restarts meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The shipped notification scripts keep foreign text as text, and stay within their limits."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 import io

@@ -1,7 +1,5 @@
 """Followers send the pages that the leader cannot deliver."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The heartbeat is sent once a minute while dnslb works, and stops when it does not."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

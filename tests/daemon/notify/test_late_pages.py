@@ -1,7 +1,5 @@
 """A short incident that ends before its page is delivered is sent as a warning."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The lease holder notifies of all its alerts, and other instances only of their local ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

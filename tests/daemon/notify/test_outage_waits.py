@@ -1,7 +1,5 @@
 """A name's first outage pages after 30 s, and no restart or leader change renews that wait."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Each receiver gets its messages once and on time, whatever happens to the others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock

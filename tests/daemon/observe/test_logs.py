@@ -1,7 +1,5 @@
 """Each log record is one line, whatever it contains, and known secrets are redacted."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """The metrics that the daemon derives from events."""
 
-from __future__ import annotations
-
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.decide.events_and_actions import PublicationChecked

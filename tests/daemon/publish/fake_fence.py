@@ -1,7 +1,5 @@
 """An in-memory fence for the tests of ownership markers."""
 
-from __future__ import annotations
-
 import trio
 
 from dnslb.model.election.lease import FencingToken, Takeover

@@ -1,7 +1,5 @@
 """A changed file with credentials ends the back-off after a provider's errors."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A failover goes ahead of its zone's unsent calls, and of other zones (`guard.md` 3.17)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

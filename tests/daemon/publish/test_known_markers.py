@@ -1,7 +1,5 @@
 """An unknown marker is taken over only on the operator's command (`leadership.md` 5.3)."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """The time-limited search of the zones' markers for the highest epoch with our owner ID."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Which instance writes the monitor list, when, and how it handles another writer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

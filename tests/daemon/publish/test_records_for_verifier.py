@@ -1,7 +1,5 @@
 """Which records the verifier queries periodically."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Several providers that manage the same zone, intentionally or by accident."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

@@ -1,7 +1,5 @@
 """Writes finish before a leadership transfer, and leadership is confirmed before each write."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import trio
@@ -18,7 +16,7 @@ from tests.daemon.publish.zone_worker_harness import ZoneWorkerHarness, running_
 from tests.daemon.sample_data import lease, plan
 from tests.doubles.zone_provider import ScriptedProvider
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 TOKEN = lease().token
 
 

@@ -1,7 +1,5 @@
 """Zone workers write only with the lease, and report the outcome of each plan."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace, replace as changed
 

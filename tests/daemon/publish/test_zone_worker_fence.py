@@ -1,7 +1,5 @@
 """Zone workers take the ownership marker before later writes, and only with the lease."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

@@ -1,7 +1,5 @@
 """Runs a zone worker with a scripted provider, lease and clock."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A steered name is verified only while clients are split as its table says."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The TTLs of a steered name's earlier records are stored until they have expired."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs the steering watch with simulated name servers, provider and state store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Simulated leaders that succeed each other with different configurations."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 

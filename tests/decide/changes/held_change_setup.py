@@ -1,7 +1,5 @@
 """A simulated controller with a change that waits for approval."""
 
-from __future__ import annotations
-
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"

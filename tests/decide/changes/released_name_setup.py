@@ -1,7 +1,5 @@
 """A simulated controller with a name that was removed from the configuration."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import SettingsChanged
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

@@ -1,7 +1,5 @@
 """Which configuration is active in DNS, and what another may change without approval (rule 3.5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

@@ -1,7 +1,5 @@
 """Which parts of a change two different configurations agree on, and what is stored about each."""
 
-from __future__ import annotations
-
 from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec

@@ -1,7 +1,5 @@
 """With a Lease, a leader whose file lacks an active name raises a page (`leadership.md` 3.5)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

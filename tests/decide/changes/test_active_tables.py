@@ -1,7 +1,5 @@
 """A [discover] table stands for its names in the active configuration (`leadership.md` 3.5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered

@@ -1,7 +1,5 @@
 """A name that moves between IPv4 and IPv6 is never empty."""
 
-from __future__ import annotations
-
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, IPV4, IPV6 = "www.example.org", "192.0.2.1", "2001:db8::2"

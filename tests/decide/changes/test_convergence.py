@@ -1,7 +1,5 @@
 """A TTL that the provider substitutes for ours is accepted, and repeated repairs back off."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

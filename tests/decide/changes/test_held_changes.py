@@ -1,7 +1,5 @@
 """A held change stays visible until it is decided, because alerts and open forms depend on it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

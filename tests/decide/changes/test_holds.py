@@ -1,7 +1,5 @@
 """The planner's rules and the documents that list them agree on names and order."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.decide.changes import holds

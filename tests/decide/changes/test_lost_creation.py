@@ -1,7 +1,5 @@
 """An RRset that someone else creates before dnslb's own creation succeeds is not dnslb's."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.dns.records import Failure

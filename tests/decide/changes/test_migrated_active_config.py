@@ -3,8 +3,6 @@
 The voters never agree in these tests, as when one of them is down or not upgraded yet.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

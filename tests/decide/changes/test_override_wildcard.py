@@ -1,7 +1,5 @@
 """``override-wildcard`` lifts the hold for a wildcard, and no other (`guard.md` 3.13)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered

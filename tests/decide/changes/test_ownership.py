@@ -1,7 +1,5 @@
 """Which RRsets are ours: unmanaged records, adoption, drift and competing writers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

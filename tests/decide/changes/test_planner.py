@@ -1,7 +1,5 @@
 """Which changes the planner allows, given ownership, the guard, pauses and the startup gate."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.changes.zone_plan import ZoneDraft

@@ -1,7 +1,5 @@
 """Adoption never applies a change that an operator has rejected (`guard.md` 3.3)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A removed load balancer's records stay until the operator decides about them."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.changes.released_name_setup import (

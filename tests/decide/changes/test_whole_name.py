@@ -1,7 +1,5 @@
 """A declaration gets a whole name or none of it (`guard.md` 3.3)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered

@@ -1,7 +1,5 @@
 """The first record at a name that a wildcard covers needs approval or adopt-existing."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged

@@ -1,7 +1,5 @@
 """What the tests of lowered TTLs share."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import WriteEnded
 from dnslb.model.dns.records import (
     Failure,

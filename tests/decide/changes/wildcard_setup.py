@@ -1,7 +1,5 @@
 """A simulated controller whose zone has a wildcard record."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer

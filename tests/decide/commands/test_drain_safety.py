@@ -1,7 +1,5 @@
 """Only addresses that are known to be healthy count as remaining in a drain (`drains.md` 8.3)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

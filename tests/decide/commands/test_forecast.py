@@ -1,7 +1,5 @@
 """A forecast agrees with what the commands then do, and changes nothing itself."""
 
-from __future__ import annotations
-
 import random
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which names a follower evaluates again when the leader commits."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """The table of states in `dnslb.decide.coordination.writer_role`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

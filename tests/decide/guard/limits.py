@@ -1,13 +1,11 @@
 """Applies the withdrawal guard's limits in one call."""
 
-from __future__ import annotations
-
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings
 
-HeldAddresses = dict[RRsetKey, frozenset[str]]
+type HeldAddresses = dict[RRsetKey, frozenset[str]]
 
 
 def apply_limits(

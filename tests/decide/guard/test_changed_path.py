@@ -1,7 +1,5 @@
 """A team that sets a bad path does not use up the withdrawal limit of other names."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered

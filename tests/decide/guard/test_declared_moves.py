@@ -1,7 +1,5 @@
 """The guard protects against broken monitoring, not against declared moves (`guard.md` 4.4)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

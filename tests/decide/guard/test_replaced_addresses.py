@@ -1,7 +1,5 @@
 """A removed address that a healthy new one replaces does not count (`guard.md` 4.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

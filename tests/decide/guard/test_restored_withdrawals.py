@@ -1,7 +1,5 @@
 """The guard counts only the addresses that are withdrawn and not restored (`guard.md` 4.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged

@@ -1,7 +1,5 @@
 """A failed server leaves all of its names while they keep enough others (`guard.md` 4.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.checks.check_failure_reason import Reason

@@ -1,7 +1,5 @@
 """The guard does not count healthy standbys that leave in a failback (`guard.md` 4.4)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

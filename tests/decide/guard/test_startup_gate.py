@@ -1,7 +1,5 @@
 """An instance that keeps waiting for a full round of checks raises a critical alert."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LoopStalled

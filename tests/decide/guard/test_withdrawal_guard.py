@@ -1,7 +1,5 @@
 """The withdrawal guard in isolation: budgets, windows, the latch and their stored state."""
 
-from __future__ import annotations
-
 import random
 from fractions import Fraction
 

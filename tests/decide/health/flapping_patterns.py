@@ -4,8 +4,6 @@ The check schedule and flap damping run in simulated time. The server refuses co
 is down. The exit of its process is detected at once, as with http checks.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from itertools import repeat
@@ -22,7 +20,7 @@ from dnslb.sources.receiver.reason_text import decode_reason
 
 HOUR_S = 3600.0
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
-FlapPattern = Callable[[random.Random], Iterator[tuple[float, float]]]
+type FlapPattern = Callable[[random.Random], Iterator[tuple[float, float]]]
 """The alternating durations for which a server is up and down."""
 
 

@@ -1,7 +1,5 @@
 """Which agents' reports count: freshness, clock skew and report ordering."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged

@@ -1,7 +1,5 @@
 """An agent that cannot reach any anchor has no vote."""
 
-from __future__ import annotations
-
 from itertools import cycle
 
 import pytest

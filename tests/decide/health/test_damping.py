@@ -1,7 +1,5 @@
 """Flap damping: the cooldown, its upper limit and its decay."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.health.damping import (

@@ -1,7 +1,5 @@
 """Safety rule 4.15: time during which no instance ran does not count towards an alert."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

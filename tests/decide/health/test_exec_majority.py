@@ -1,7 +1,5 @@
 """The majority of an ``exec`` check is counted among the instances, which alone run it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged

@@ -1,7 +1,5 @@
 """Safety rule 4.15: only a majority that finds an address healthy ends its failure."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled, SettingsChanged

@@ -1,7 +1,5 @@
 """A published name is checked for a minute after it is undeclared (`votes.md` 3.19)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

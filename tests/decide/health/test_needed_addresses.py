@@ -1,7 +1,5 @@
 """Safety rule 4.7: flap damping never causes an outage."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint

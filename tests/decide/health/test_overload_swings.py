@@ -1,7 +1,5 @@
 """Servers that pass an overload back and forth page, and other hangs in turn do not."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report_responses

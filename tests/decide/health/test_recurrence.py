@@ -1,7 +1,5 @@
 """Brief failures that keep recurring are reported, and those of an ordinary day are not."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

@@ -1,7 +1,5 @@
 """An address that is no longer listed waits for its replacement, but only while it is healthy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """An address whose checks cannot verify the load balancer's ``role`` is never known to be up."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

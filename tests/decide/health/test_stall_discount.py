@@ -1,7 +1,5 @@
 """Stalls do not count towards `down-after`, whenever the clocks are read."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

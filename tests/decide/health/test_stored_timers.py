@@ -1,7 +1,5 @@
 """Safety rule 4.15: neither an earlier majority nor a clock step ends a stored timer."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, StateLoaded

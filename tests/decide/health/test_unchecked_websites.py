@@ -1,7 +1,5 @@
 """After a restart, a server also leaves the unchecked websites that the agents presume down."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint

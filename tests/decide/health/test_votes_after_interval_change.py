@@ -1,7 +1,5 @@
 """The leader's own reload keeps the votes on checks that differ only in their interval."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged

@@ -1,7 +1,5 @@
 """Runs a controller through reloads and restarts, for the tests of the override records."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged

@@ -1,7 +1,5 @@
 """The endpoint id ``none://ADDRESS:1``, which the control API shows for a bare address."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.serializers import override_list_entry

@@ -1,7 +1,5 @@
 """An endpoint that is configured by host name can be overridden by that name."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

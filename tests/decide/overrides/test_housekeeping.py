@@ -1,7 +1,5 @@
 """Commands that are committed while a housekeeping commit of the overrides is in flight."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import CommandReceived, SettingsChanged

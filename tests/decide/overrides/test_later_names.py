@@ -1,7 +1,5 @@
 """The drain or force-down of an address also covers names that get the address later."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A site's drain or force-down keeps every address that it has covered (`drains.md` 8.1)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A drain or force-down follows its address when the check changes (`drains.md` 8.1)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -87,7 +85,7 @@ def single_alert_of_kind(sim: ControllerSim, kind: str) -> StatusAlert:
     return matching_alert
 
 
-ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
+type ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
 for_reload_and_restart = pytest.mark.parametrize("change", [reload, restart_controller])
 
 

@@ -1,7 +1,5 @@
 """A cordoned Kubernetes node is drained, unless DNS needs it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.why import why_message

@@ -1,7 +1,5 @@
 """The selection rules: priorities, unknown health, min-published and the all-down policy."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from itertools import product

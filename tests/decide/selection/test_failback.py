@@ -1,7 +1,5 @@
 """With `failback = "manual"`, a failed address is published again only after approval."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

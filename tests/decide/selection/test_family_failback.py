@@ -1,7 +1,5 @@
 """With manual failback, a machine that serves one family needs no approval for a missing one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The first records of a name: which existing ones are adopted, and what a new name publishes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Servers that already fail when dnslb first checks them (`checks.md` 4.14, `guard.md` 3.3)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

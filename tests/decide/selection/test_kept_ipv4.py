@@ -1,7 +1,5 @@
 """A failed check never costs a name its A record (`votes.md` 4.3)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import permutations
 

@@ -1,7 +1,5 @@
 """A CNAME stays with a target that dnslb fails over to a standby (`votes.md` 4.18)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint

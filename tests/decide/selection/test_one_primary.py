@@ -1,7 +1,5 @@
 """A name with ``role = "primary"`` never gains a second Redis primary (`votes.md` 4.17)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -18,7 +16,7 @@ from tests.decide.dual_stack import NAME, critical_kinds, published
 A, A6, B, B6 = "192.0.2.1", "2001:db8::1", "192.0.2.2", "2001:db8::2"
 REPLICA = Reason("wrong-role", "replica, not a primary")
 STALLED = Reason("timeout")
-Role = PrimaryClaim | Reason | str
+type Role = PrimaryClaim | Reason | str
 """A primary's claim, the reason of a failure, or a vote without any reason."""
 
 

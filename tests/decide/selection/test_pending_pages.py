@@ -1,7 +1,5 @@
 """Failover and alerts while infrequent page checks have no result yet (`checks.md` 6.8)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

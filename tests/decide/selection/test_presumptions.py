@@ -1,7 +1,5 @@
 """Whether the agents' presumed failures count for a name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

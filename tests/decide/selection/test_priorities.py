@@ -1,7 +1,5 @@
 """Endpoints of one address with different priorities: a server that has several roles."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.changes.config_digests import load_balancer_digests

@@ -1,7 +1,5 @@
 """``publish-before-healthy`` gives a new name the record that its check depends on."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered

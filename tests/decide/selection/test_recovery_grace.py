@@ -1,7 +1,5 @@
 """Safety rule 4.9: the grace period after a total outage runs from the first recovery."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded

@@ -1,7 +1,5 @@
 """If both families of each machine fail and recover together, no write deletes a record set."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 
@@ -16,7 +14,7 @@ LAYOUTS = ([[1]], [[1, 2]], [[1, 2, 3]], [[1], [2]], [[1, 2], [3]], [[1], [2, 3]
 """The machines of each priority."""
 FALLBACK_MACHINE = 99
 SEEDS_PER_TEST = 10
-Vote = tuple[float, str, str]
+type Vote = tuple[float, str, str]
 """The time, an address, and the state that its checks report from then on."""
 
 

@@ -1,7 +1,5 @@
 """Names that share their servers get the same results as if each were the only name."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """An override on a site applies to all its endpoints, and never leaves a name without service."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

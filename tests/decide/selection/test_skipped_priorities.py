@@ -1,7 +1,5 @@
 """A name leaves a priority that could serve only IPv6 clients (`votes.md` 4.3)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A first page check may wait behind other pages of a slow server, but not of one that hangs."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import ReportArrived

@@ -1,7 +1,5 @@
 """What is published while all endpoints fail and then recover (`votes.md` 4.9)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

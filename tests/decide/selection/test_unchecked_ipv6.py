@@ -1,7 +1,5 @@
 """An IPv6 address that the agents cannot check follows its named server (`votes.md` 4.16)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Names whose check is not detected yet follow their servers (`checks.md` 4.14)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.checks.check_failure_reason import Reason

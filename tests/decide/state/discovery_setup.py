@@ -1,7 +1,5 @@
 """Load balancers with discovered endpoints, for a simulated controller."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy

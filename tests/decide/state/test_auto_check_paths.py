@@ -1,7 +1,5 @@
 """What DNS does for auto-detected checks with ``path`` and ``options-path``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged

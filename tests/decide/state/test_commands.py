@@ -1,7 +1,5 @@
 """Operator commands are validated against the current state, then refused or recorded."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 

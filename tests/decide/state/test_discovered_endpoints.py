@@ -1,7 +1,5 @@
 """Discovered endpoints take effect only after they are stored."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.control.why import why_message

@@ -1,7 +1,5 @@
 """A stored declaration becomes a load balancer with its table's policy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import (

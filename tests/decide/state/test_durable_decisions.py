@@ -1,7 +1,5 @@
 """An acknowledged decision survives restarts and leader changes; a failed one has no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -23,7 +21,7 @@ from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 WWW, API = "www.example.org", "api.example.org"
 A, B, IP_C, IP_D = ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 FOREIGN_IP = "198.51.100.9"
-Votes = dict[str, str]
+type Votes = dict[str, str]
 ALL_UP_VOTES = dict.fromkeys(ALL_IPS, "up")
 
 
@@ -116,8 +114,8 @@ each_hold_kind = pytest.mark.parametrize(
     "held", [set_up_held_adoption, set_up_held_drift, set_up_held_withdrawal, set_up_held_failback]
 )
 each_transition = pytest.mark.parametrize("change", [restart, fail_over_to_follower, regain_lease])
-HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
-Transition = Callable[[ControllerSim, Votes], ControllerSim]
+type HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
+type Transition = Callable[[ControllerSim, Votes], ControllerSim]
 
 
 @pytest.mark.slow

@@ -1,7 +1,5 @@
 """A name keeps its namespace for ten minutes after it was last declared (`votes.md` 3.19)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

@@ -1,7 +1,5 @@
 """A declared name that has never been in service raises a warning at most; any other one pages."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

@@ -1,7 +1,5 @@
 """Overrides expire correctly on machines whose wall clock is wrong (`leadership.md` 5.6)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import StateLoaded

@@ -1,7 +1,5 @@
 """When the provider or its location changes, ownership does not follow (`leadership.md` 3.8)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

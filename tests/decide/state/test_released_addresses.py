@@ -1,7 +1,5 @@
 """The withdrawn addresses of a released name stay stored while resolvers may have them cached."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer

@@ -2,8 +2,6 @@
 reordered (`leadership.md` 3.8).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -93,7 +91,7 @@ def hand_over(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim
     return successor_sim
 
 
-Transition = Callable[..., ControllerSim]
+type Transition = Callable[..., ControllerSim]
 each_transition = pytest.mark.parametrize("change", [reload, restart, hand_over])
 
 

@@ -1,7 +1,5 @@
 """Unreadable sources keep a name declared, unless the operator releases it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered, LeaseChanged

@@ -1,7 +1,5 @@
 """Which state survives a restart, and the effects of a failed commit."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged

@@ -1,7 +1,5 @@
 """``delete-after`` deletes the records of undeclared names, late rather than early."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

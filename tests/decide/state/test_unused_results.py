@@ -1,7 +1,5 @@
 """When a leader may delete the auto-detected checks and discovered endpoints it does not use."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import (

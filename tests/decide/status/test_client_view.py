@@ -1,7 +1,5 @@
 """The status shows what clients get: failover times, long TTLs, and zones that were not read."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.served_records import served_dns_message

@@ -1,7 +1,5 @@
 """The explanations of a load balancer that has no healthy address."""
 
-from __future__ import annotations
-
 from dnslb.model.checks.check_failure_reason import Reason
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 

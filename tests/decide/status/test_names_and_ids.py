@@ -1,7 +1,5 @@
 """An address has one name and one log line per transition, and a change has one id."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from msgspec import structs

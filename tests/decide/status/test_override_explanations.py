@@ -1,7 +1,5 @@
 """A change caused by an override names that override; a change caused by health names none."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.status import explanations

@@ -1,7 +1,5 @@
 """Alerts, events and previews count machines, and suggest commands for whole machines."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What the status and its readers report while names await their first evaluation."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.alert_key import AlertKey

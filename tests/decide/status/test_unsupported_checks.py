@@ -1,7 +1,5 @@
 """What the status says about checks that Go healthagents cannot run."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The watchdog judges each address family: healthy IPv6 hides no problem of IPv4."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.alert_key import AlertKey

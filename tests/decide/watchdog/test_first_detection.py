@@ -1,7 +1,5 @@
 """A name whose detection waits for the request budget has not failed, and gets time to finish."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that only the leader has page if it sees a failure in DNS, or sees nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """A failed address that stays in DNS, because the health of the others is unknown, pages."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.views.status import StatusAlert

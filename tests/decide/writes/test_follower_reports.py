@@ -1,7 +1,5 @@
 """A follower reports what the leader did, and not what it intended."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.served_records import served_dns_message

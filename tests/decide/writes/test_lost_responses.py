@@ -1,7 +1,5 @@
 """If a write's response is lost, the next read of the zone shows whether it was applied."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged

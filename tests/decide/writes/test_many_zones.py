@@ -1,7 +1,5 @@
 """Large changes are split into short steps, so that other events are handled in between."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

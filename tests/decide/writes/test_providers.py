@@ -1,8 +1,6 @@
 """Several providers: each zone belongs to one of them (`leadership.md` 3.8), and they do not wait
 for each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Names behind the proxy of their DNS service: DNS cannot verify them, and they have limits."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """An applied change counts as published only when the name servers return the expected records."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """How the controller handles readiness results: alerts, and writes that block no other name."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Someone else's edit of a released name ends dnslb's ownership (`guard.md` 3.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged

@@ -1,7 +1,5 @@
 """A zone read that finds no change causes no work for the names of a failed server."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.health.damping import FLAP_WINDOW_S

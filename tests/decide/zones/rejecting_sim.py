@@ -1,7 +1,5 @@
 """A simulated controller whose provider rejects changes to some names."""
 
-from __future__ import annotations
-
 from dnslb.decide.events_and_actions import WriteEnded
 from dnslb.model.dns.records import Failure, Plan, WriteOutcome
 from tests.decide.controller_sim import ControllerSim

@@ -1,7 +1,5 @@
 """Zone lookups that the provider defers are retried after the wait."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Failed reads and writes of a zone back off exponentially, until one succeeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged

@@ -1,7 +1,5 @@
 """Comparisons and drift repair stay within half of a rate limit, and no failover waits for them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

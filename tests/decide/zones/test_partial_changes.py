@@ -1,7 +1,5 @@
 """The part of a refused change that is tried next never leaves an RRset without addresses."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from dnslb.decide.zones.partial_changes import reduce_changes

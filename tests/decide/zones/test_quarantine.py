@@ -1,7 +1,5 @@
 """A name that the provider rejects does not block the other names in its zone."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A back-off ends with its cause (`guard.md` 3.18)."""
 
-from __future__ import annotations
-
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure, ZoneReading

@@ -1,7 +1,5 @@
 """Safety rule 2.4: a lease that is regained under the same token has no previous leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """While an address is down and withdrawn, a zone that no name server covers is read every 20 s."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

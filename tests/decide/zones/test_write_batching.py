@@ -1,7 +1,5 @@
 """Changes to a zone are batched between writes, and the delay grows while changes continue."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.zones.zone import ZoneState

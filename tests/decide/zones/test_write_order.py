@@ -1,7 +1,5 @@
 """A failover is written first, and a failure delays only what failed (`guard.md` 3.17, 3.18)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Zone lookup for many names reads each zone once, not once per name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

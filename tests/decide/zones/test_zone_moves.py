@@ -1,7 +1,5 @@
 """A name moves to another zone when a subzone is delegated, or merged back into its parent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A real Prometheus and Alertmanager with the manual's settings, and a webhook receiver."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Missing or old data never looks healthy on the dashboard. promtool evaluates its queries."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The alerting rules follow dnslb's incidents, at any order of scrapes that promtool can replay."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real daemons page through a real Prometheus and Alertmanager as they do through the webhook."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Callable, Iterator, Sequence

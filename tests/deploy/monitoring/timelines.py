@@ -3,8 +3,6 @@
 A timeline has one character per 10 s: a digit is a sample, and - means that the series is absent.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Mapping
@@ -17,7 +15,7 @@ from tests.deploy.monitoring.servers import RULES_FILE
 from tests.programs import require_program
 
 STEP_S = 10
-TimelinesBySeries = Mapping[str, str]
+type TimelinesBySeries = Mapping[str, str]
 """The timeline of each series."""
 
 

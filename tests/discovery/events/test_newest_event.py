@@ -1,7 +1,5 @@
 """The newest Event of an object describes its name as it is now."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """The outbox yields an Event for each lasting change, and shares its turns fairly."""
 
-from __future__ import annotations
-
 from dnslb.discovery.events.outbox import (
     OBJECT_BURST,
     OBJECT_INTERVAL_S,

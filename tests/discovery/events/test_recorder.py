@@ -1,7 +1,5 @@
 """The recorder turns the controller's status into Events, in simulated time."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Parsing a file of names costs what has changed in it, and no value can make that unbounded."""
 
-from __future__ import annotations
-
 import json
 import random
 import unicodedata

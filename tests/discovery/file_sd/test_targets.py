@@ -1,7 +1,5 @@
 """Lists of endpoints in the format of Prometheus' file_sd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

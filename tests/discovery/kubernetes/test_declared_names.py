@@ -1,7 +1,5 @@
 """Names from Ingresses and HTTPRoutes, on a real API server."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """Discovery from ``k8s://`` sources, on a real API server."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -418,7 +416,7 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_namespace.server.port))
     connect_in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
-    monkeypatch.setattr(connection, "ApiServerConnection", connect_in_pod)
+    monkeypatch.setattr(watch, "ApiServerConnection", connect_in_pod)
     async with running_leader(nodes.url, None) as leader:
         await leader.wait_until(
             lambda: "in a pod, mount the service account token" in leader.alert_text

@@ -1,7 +1,5 @@
 """A route declares only the hosts that its listeners accept, with their Gateways' addresses."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """Parsing of the ``k8s://`` URLs in ``endpoints-from``."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.tables.cname import find_errors

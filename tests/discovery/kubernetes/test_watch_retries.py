@@ -1,7 +1,5 @@
 """How a Kubernetes discovery source repeats its requests, in simulated time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

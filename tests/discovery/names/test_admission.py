@@ -1,7 +1,5 @@
 """One team cannot take, freeze or crowd out another team's name."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The capacity estimates are upper bounds of the real encodings, and leave room for real use."""
 
-from __future__ import annotations
-
 import ipaddress
 import random
 import string

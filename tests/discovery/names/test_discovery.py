@@ -1,7 +1,5 @@
 """Names from targets files, and how the leader reports names, in simulated time."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """While a source has failed, dnslb knows which stored declarations the others no longer have."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.discovery.declaring_object import DeclaringObject

@@ -1,7 +1,5 @@
 """One team's host names do not delay the lookups of another's."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Which namespace gets a name that has no stored declaration."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """``drain --wait`` shows on a terminal what it is waiting for."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 from unittest.mock import Mock

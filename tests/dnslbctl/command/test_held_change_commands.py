@@ -1,7 +1,5 @@
 """`approve` and `drop` with ids of which some are no longer held."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,7 +15,7 @@ from tests.dnslbctl.daemon import running_daemon
 FAILED_IP = "192.0.2.1"
 HEALTHY_IPS = ("192.0.2.2", "192.0.2.3")
 OBSOLETE_IDS = ("00000000", "11111111")
-Output = pytest.CaptureFixture[str]
+type Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture

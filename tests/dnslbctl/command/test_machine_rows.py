@@ -1,7 +1,5 @@
 """A named server is one row on a terminal, while scripts still get one for each address."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """A repeated request names the same command, so that the daemon applies it only once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`servers`, `approve --withdrawals`, and the folding of `changes` and `events`."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

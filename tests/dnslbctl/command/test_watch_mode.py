@@ -1,7 +1,5 @@
 """``--watch`` redraws on every change, survives daemon restarts, and stops on Ctrl-C."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator

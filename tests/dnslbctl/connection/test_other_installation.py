@@ -1,7 +1,5 @@
 """A command that knows its installation goes to no other while its own socket is missing."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

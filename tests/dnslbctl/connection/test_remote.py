@@ -1,7 +1,5 @@
 """dnslbctl and the control server together, over real sockets and TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

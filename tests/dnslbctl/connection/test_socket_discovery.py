@@ -1,7 +1,5 @@
 """dnslbctl finds the socket of the running instance, and never guesses between several."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """How dnslbctl waits for a daemon that has not evaluated all of its names yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

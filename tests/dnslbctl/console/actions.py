@@ -1,7 +1,5 @@
 """Key sequences for frequent actions in the console."""
 
-from __future__ import annotations
-
 from textual.widgets import Button
 
 from tests.dnslbctl.console.driver import ConsoleDriver

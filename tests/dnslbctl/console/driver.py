@@ -4,8 +4,6 @@ Textual runs on asyncio, so tests are plain functions that call `run_console`. T
 unless a test advances it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time
@@ -179,7 +177,7 @@ class ConsoleDriver:
         return len(self.console.screen_stack) - 1
 
 
-Scenario = Callable[[ConsoleDriver], Awaitable[None]]
+type Scenario = Callable[[ConsoleDriver], Awaitable[None]]
 
 
 def run_console(

@@ -4,8 +4,6 @@ It validates the commands and their arguments as the real cluster does, so that 
 from the console fails the test. It runs no elections.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

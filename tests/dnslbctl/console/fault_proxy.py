@@ -3,8 +3,6 @@
 It sits between the console and the real control server, so the real protocol is used.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ It is started once for many tests, each of which breaks something; `LiveCluster.
 restores it.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import time

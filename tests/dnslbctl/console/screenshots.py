@@ -6,8 +6,6 @@ With `--incidents DIR`, it instead saves the screens of test_incidents.py to tha
 colour, in monochrome, and in the light theme.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -1,7 +1,5 @@
 """The healthy screen, and colours that are legible on dark and light backgrounds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -2,8 +2,6 @@
 the watched member, and a long session in tmux.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The console's connection to the real control server, and to servers that are something else."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing
@@ -97,7 +95,7 @@ def test_interrupted_connection_is_reported(
         asyncio.run(watch_events())
 
 
-ConnectionHandler = Callable[
+type ConnectionHandler = Callable[
     [asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]
 ]
 RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"

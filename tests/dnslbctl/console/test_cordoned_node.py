@@ -1,7 +1,5 @@
 """The console explains a drain that a Kubernetes cordon causes, and does not offer to clear it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

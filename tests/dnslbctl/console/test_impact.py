@@ -1,7 +1,5 @@
 """The console's impact line for a name without records."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.watch import snapshot_chunks

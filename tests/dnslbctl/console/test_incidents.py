@@ -2,8 +2,6 @@
 leads to the fix.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The console shows the focus and what is wrong, marks cut text, and has documented keys."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

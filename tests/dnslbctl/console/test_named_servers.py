@@ -1,7 +1,5 @@
 """The console shows a named server once, and its forms never act on half of it by default."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.votes.health import PRESUMED_DOWN

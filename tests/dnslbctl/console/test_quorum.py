@@ -1,7 +1,5 @@
 """Quorum and failure tolerance: a member whose state is unknown counts as neither up nor down."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

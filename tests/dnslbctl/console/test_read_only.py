@@ -1,7 +1,5 @@
 """The read-only console, and exporting the screen as text."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The console connected to a remote member: TLS, a command, a redirect and a refusal."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack, aclosing

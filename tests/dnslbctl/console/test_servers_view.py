@@ -1,7 +1,5 @@
 """The console during an outage of servers that many names share, at 80 x 24."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

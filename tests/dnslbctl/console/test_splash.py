@@ -1,7 +1,5 @@
 """The splash screen that is shown until the console has started."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The console's stylesheet, in which Textual silently ignores an unknown widget type."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

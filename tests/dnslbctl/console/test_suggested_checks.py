@@ -1,7 +1,5 @@
 """The command that the console suggests for repeating a check is run, against a real daemon."""
 
-from __future__ import annotations
-
 import shlex
 import threading
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """The console's uptime page."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.handlers import ControlHandlers

@@ -1,7 +1,5 @@
 """Drives a real terminal in tmux: sends keys, and captures the screen."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -3,8 +3,6 @@
 ``python tests/dnslbctl/console/screenshots.py --incidents DIRECTORY`` saves its screens.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import time

@@ -1,7 +1,5 @@
 """Builds the watch events and previews that the console's view model receives."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

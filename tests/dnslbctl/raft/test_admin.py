@@ -1,7 +1,5 @@
 """The ``raftadmin`` command matches the output and exit codes of Jille/raftadmin."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The help and the confirmation prompts of ``dnslbctl raft``."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from pathlib import Path

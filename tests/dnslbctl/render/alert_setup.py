@@ -1,7 +1,5 @@
 """Simulated controllers and status messages for the tests of related alerts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.incidents.root_causes import link_to_root_causes

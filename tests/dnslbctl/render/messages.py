@@ -1,7 +1,5 @@
 """Builds the status message that the pages render."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One cause is one alert in text and notifications, and a page is enough to act on."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

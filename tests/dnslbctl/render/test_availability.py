@@ -1,7 +1,5 @@
 """The availability reports: maintenance, withdrawal times, and the bars with their time axis."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Output names an endpoint by its address, and adds the check only to distinguish two."""
 
-from __future__ import annotations
-
 from dnslbctl.render.availability import availability_page
 from dnslbctl.render.endpoints import namer
 from dnslbctl.render.events import event_line

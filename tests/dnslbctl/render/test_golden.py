@@ -4,8 +4,6 @@
 Use `cat` to view the coloured ones.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """`dnslbctl status` and the console show each open incident with the id of its notifications."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.control.watch import snapshot_chunks

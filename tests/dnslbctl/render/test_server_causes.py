@@ -1,7 +1,5 @@
 """A failed server's cause starts with the check's error, and stands out."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.servers import ServerUse, removed_server, summarize_server

@@ -1,7 +1,5 @@
 """The zones in `dnslbctl status`, of which there may be thousands."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

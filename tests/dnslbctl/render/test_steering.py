@@ -1,7 +1,5 @@
 """`status`, `why` and the console show a steered name with its pools."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.control.served_records import served_dns_message

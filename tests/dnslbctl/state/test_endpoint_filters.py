@@ -1,7 +1,5 @@
 """Filtering and sorting of endpoints, and the resolution of partial names."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

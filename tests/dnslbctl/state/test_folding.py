@@ -1,7 +1,5 @@
 """What one server caused in many names is folded, and nothing else is."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.codec import to_time

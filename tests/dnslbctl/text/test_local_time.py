@@ -1,7 +1,5 @@
 """`--local` reads and prints times in the machine's time zone."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

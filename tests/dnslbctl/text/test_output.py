@@ -1,7 +1,5 @@
 """Text layout: widths, symbols, durations, and the removal of terminal control characters."""
 
-from __future__ import annotations
-
 import re
 
 import pytest
@@ -24,7 +22,7 @@ from dnslbctl.text.output import (
     wrap,
 )
 
-Cell = str | tuple[str, str]
+type Cell = str | tuple[str, str]
 PIPED_TERMINAL = Terminal(width=None, colour=False, unicode=True)
 TIMESTAMP = "2026-01-01T00:00:00Z"
 ANY_TEXT = st.text()

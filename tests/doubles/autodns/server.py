@@ -5,8 +5,6 @@ only what the service is known to accept, limits clients to three requests a sec
 and records every request.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

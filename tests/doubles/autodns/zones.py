@@ -3,8 +3,6 @@
 A change is atomic. A record to remove must match exactly, and a record to add must not exist.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -58,7 +56,7 @@ PATCH_KEYS = {
     "zoneGrantsRem",
     "grants",
 }
-ApiResult = tuple[list[dict[str, Any]], str, int | None]
+type ApiResult = tuple[list[dict[str, Any]], str, int | None]
 
 
 @dataclass

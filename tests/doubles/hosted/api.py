@@ -1,7 +1,5 @@
 """What the doubles of hosted DNS services share: a server on loopback, a call log and faults."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time
@@ -15,7 +13,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 API_TOKEN = "not-a-real-token"
 ZONE, INNER_ZONE = "example.org", "sub.example.org"
-RRsets = dict[tuple[str, str], tuple[int, list[str]]]
+type RRsets = dict[tuple[str, str], tuple[int, list[str]]]
 """TTL and values by absolute name and type."""
 
 

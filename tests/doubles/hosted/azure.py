@@ -4,8 +4,6 @@ As documented: PUT replaces a record set, a listing has 100 a page and links to 
 alias has a target resource instead of records. Traffic Manager profiles may not be read.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

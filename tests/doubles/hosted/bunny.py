@@ -4,8 +4,6 @@ As documented: a zone comes with all of its records, PUT adds a record, and POST
 its id in the body. Types are numbers. A record can be disabled, or use smart routing.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -11,8 +11,6 @@ Unknown fields and parameters are rejected, although Cloudflare ignores some.
 `cloudflare_server.py` runs the double as a program.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import json
@@ -31,7 +29,7 @@ from tests.doubles.hosted.api import (
     RRsets,
 )
 
-Record = dict[str, Any]
+type Record = dict[str, Any]
 ZONE_ID, INNER_ZONE_ID = "a" * 32, "b" * 32
 ACCOUNT_ID = "c" * 32
 BATCH_OPERATIONS_MAX = 200

@@ -1,7 +1,5 @@
 """A Cloudflare account with many zones and one rate limit, for tests on a mock clock."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import dataclass, field

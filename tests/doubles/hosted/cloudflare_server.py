@@ -5,8 +5,6 @@
 It serves the zone example.org, prints each call, and enforces Cloudflare's rate limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import math

@@ -4,8 +4,6 @@ As documented: a bulk PATCH is atomic, no records delete an RRset, and the domai
 applies to every type.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field

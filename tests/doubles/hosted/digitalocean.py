@@ -4,8 +4,6 @@ As in its OpenAPI description: single records by id, 20 a page by default and 20
 for an invalid record. TTLs start at 30. A token can be limited to creating and deleting.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

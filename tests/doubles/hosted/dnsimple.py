@@ -4,8 +4,6 @@ As documented: single records by id, 30 a page by default and 100 at most, and a
 fields that it omits. A regional record lists other regions than "global".
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

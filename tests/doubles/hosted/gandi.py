@@ -4,8 +4,6 @@ PUT replaces an RRset, POST does not, and TTLs start at 300. Texts are returned 
 number of RRsets in a header.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

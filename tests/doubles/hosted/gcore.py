@@ -4,8 +4,6 @@ POST creates an RRset and PUT replaces it. Each record can be disabled, and a dy
 filters. The listing has a total, and continues at an offset.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -5,8 +5,6 @@ find one. An RRset has either ``rrdatas`` or a routing policy. A project can hav
 with the name of a public one.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

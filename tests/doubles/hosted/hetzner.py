@@ -4,8 +4,6 @@ As documented: set_records replaces all records with their comments, TTLs start 
 are quoted, and protected RRsets and secondary zones accept no changes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ matches substrings. Vultr's matches exactly, but never finds the apex. Hover has
 so its double follows the requests that lexicon sends.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

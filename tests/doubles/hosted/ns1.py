@@ -4,8 +4,6 @@ PUT creates a record and POST updates it. A zone's records come in pages that a 
 connects. A record with a filter chain has a tier above 1.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

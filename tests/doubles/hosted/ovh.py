@@ -3,8 +3,6 @@
 A listing has only ids, so each record takes a call of its own. TTLs start at 60.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The record store that most doubles of hosted DNS services share, with the rules of DNS."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from abc import abstractmethod

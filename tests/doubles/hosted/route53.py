@@ -4,8 +4,6 @@ As documented: a batch is atomic, a DELETE must match the record set, a CREATE m
 and a simple record set cannot stand beside one with a SetIdentifier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any

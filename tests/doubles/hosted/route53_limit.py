@@ -1,7 +1,5 @@
 """Route 53's limits on an account's API calls and record changes, for its doubles."""
 
-from __future__ import annotations
-
 import math
 
 BURST_CALLS = 50

@@ -4,8 +4,6 @@ Records come in numbered pages, 20 by default, with their total. A PATCH applies
 and TTLs start at 60. An unknown zone is forbidden, as octodns-scaleway expects.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -6,8 +6,6 @@ Writes ``NAME.kubeconfig`` and ``NAME.token`` for each name into the directory, 
 JSON with its URL, and serves until it is stopped. Only the tokens currently in the files are valid.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """The Kubernetes API double's record of calls, and the faults that a test can inject."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

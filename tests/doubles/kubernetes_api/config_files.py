@@ -1,7 +1,5 @@
 """Writes the files for connecting to the double: CA, kubeconfig, token and service account."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from pathlib import Path

@@ -3,8 +3,6 @@
 Implements `dnslb.election.kubernetes.api_codec.KubernetesObjectApi`, using the client's codec.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager

@@ -1,11 +1,9 @@
 """The two resource kinds that the double supports, and errors as the real server words them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 
 
 class RequestRefused(Exception):

@@ -5,8 +5,6 @@ kinds, `format_micro_time.go`), for tests in simulated time and with injected fa
 I/O, and the caller passes the time.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import copy

@@ -5,8 +5,6 @@ responses, expired watches, tokens revoked at once. It authenticates, has no RBA
 request. Everything else is tested with the `kube_namespace` fixture.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

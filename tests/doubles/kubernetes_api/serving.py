@@ -1,7 +1,5 @@
 """Serves the Kubernetes API double within a test, and creates clients for it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -3,8 +3,6 @@
 They are not options of the product: each overrides a method in a test subclass.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject

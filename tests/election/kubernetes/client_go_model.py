@@ -6,8 +6,6 @@ duration since it last saw a change, and replaces. It leads until renewal has fa
 deadline, counted from the start of that renewal, which is `retry` after the previous response.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

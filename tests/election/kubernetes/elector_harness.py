@@ -1,7 +1,5 @@
 """Runs electors on one in-memory Lease, and records their calls to the daemon."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

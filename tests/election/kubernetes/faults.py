@@ -1,14 +1,9 @@
 """Faults for the simulation: pauses, partitions, kills, clock changes and kubectl edits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from dnslb.election.kubernetes.api_codec import JsonValue
-
-if TYPE_CHECKING:
-    from tests.election.kubernetes.simulation import LeaseSim, SimulatedMachine
+lazy from tests.election.kubernetes.simulation import LeaseSim, SimulatedMachine
 
 
 class FaultInjector:

@@ -1,7 +1,5 @@
 """Objects, times and steps for testing the Lease state machine step by step."""
 
-from __future__ import annotations
-
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.lease import (
     LeaseElection,

@@ -3,8 +3,6 @@
 Not an API server (`tests/doubles`): no HTTP, no permissions, no validation.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Literal
@@ -20,7 +18,7 @@ from dnslb.election.kubernetes.api_codec import (
 )
 from dnslb.errors import KubernetesConflict, KubernetesOutcomeUnknown, KubernetesTemporary
 
-CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
+type CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
 """A call's fate. ``lost`` and ``unknown`` are executed, and then hang or lose the connection."""
 
 

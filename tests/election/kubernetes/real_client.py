@@ -1,7 +1,5 @@
 """dnslb's Kubernetes client, connected to the real API server."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A sample Lease spec."""
 
-from __future__ import annotations
-
 from dnslb.election.kubernetes.api_codec import Payload
 
 LEASE_SPEC: Payload = {

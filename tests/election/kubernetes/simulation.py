@@ -6,8 +6,6 @@ executed late, and responses arrive late or never. Instances are partitioned, pa
 restarted, and operators delete and edit the Lease.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import random

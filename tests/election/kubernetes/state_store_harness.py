@@ -1,7 +1,5 @@
 """Lease holders and their state stores on one set of objects, without an elector."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

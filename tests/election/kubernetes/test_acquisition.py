@@ -1,7 +1,5 @@
 """What the elector does before it announces a lease and when it gives one up, on a mock clock."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

@@ -1,7 +1,5 @@
 """The client: every call against a real API server, and injected faults against the double."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from contextlib import aclosing

@@ -3,8 +3,6 @@
 kube-scheduler is the client-go contender: its Lease can be chosen, and it releases it on SIGTERM.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The cluster status of instances that compete for a Lease, and their replies to commands."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

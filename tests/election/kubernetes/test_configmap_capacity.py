@@ -1,7 +1,5 @@
 """A ConfigMap holds a failover of about as many names as it did with 0.12.0."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

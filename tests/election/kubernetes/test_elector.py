@@ -1,7 +1,5 @@
 """The elector over a Lease in memory, on a mock clock."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

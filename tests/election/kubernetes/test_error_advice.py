@@ -1,7 +1,5 @@
 """An alert about the API server recommends a next step that fits the error."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

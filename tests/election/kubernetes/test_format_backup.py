@@ -1,7 +1,5 @@
 """A ConfigMap in an earlier format is backed up before its first write, on a real API server."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """A full ConfigMap loses the flap history, then the watchdog's timers, and nothing else."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

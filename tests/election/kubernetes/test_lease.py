@@ -1,7 +1,5 @@
 """The Lease state machine of one instance, step by step."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

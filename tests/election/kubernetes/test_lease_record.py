@@ -1,7 +1,5 @@
 """The Lease's fields, as client-go writes and reads them."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.election.kubernetes.api_codec import JsonValue

@@ -1,7 +1,5 @@
 """Malformed responses from an API server or its proxy fail a call, but do not stop a watch."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The client, the state store and the elector against a real API server."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

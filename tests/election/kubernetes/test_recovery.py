@@ -1,7 +1,5 @@
 """The state survives what administrators do to the ConfigMap, on a real API server."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

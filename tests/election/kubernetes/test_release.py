@@ -1,7 +1,5 @@
 """Only the holder's own release ends the wait for a Lease (`leadership.md` 1.7)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject

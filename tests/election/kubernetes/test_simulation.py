@@ -1,7 +1,5 @@
 """In many seeded runs with faults, two instances never write at once, and the cluster recovers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

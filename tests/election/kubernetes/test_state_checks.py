@@ -1,7 +1,5 @@
 """The holder's checks of the ConfigMap, under faults and timing that need a simulated clock."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

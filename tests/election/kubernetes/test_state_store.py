@@ -1,7 +1,5 @@
 """The ConfigMap store: only the holder writes, late writes fail, and an error is never "empty"."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The elector when its Lease is given up, released or unreachable."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """A watch delivers the current state and each change, and survives connection failures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

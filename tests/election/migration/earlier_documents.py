@@ -1,7 +1,5 @@
 """Builds state files and Raft commands as releases up to 0.12.0 wrote them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Any

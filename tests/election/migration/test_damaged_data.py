@@ -4,8 +4,6 @@ Each test replaces every kind of value in the data of 0.12.0. Some replacements 
 must then be one that dnslb can store again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The Raft commands of earlier releases give the state that those releases had."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest
@@ -15,7 +13,7 @@ from tests.election.migration.earlier_documents import COMMAND_VERSION, migrated
 WWW = "www.example.org"
 API = "api.example.org"
 FLAP_KEY = (WWW, "192.0.2.1")
-Change = tuple[str, Any]
+type Change = tuple[str, Any]
 
 
 def apply(machine: ReplicatedStateMachine, *changes: Change) -> ReplicatedStateMachine:

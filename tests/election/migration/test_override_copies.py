@@ -1,7 +1,5 @@
 """Earlier formats stored each override as copies per name, which take precedence over records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest
@@ -16,7 +14,7 @@ from tests.decide.controller_sim import ControllerSim, make_balancer, provider, 
 from tests.decide.overrides.harness import API, IP_1, IP_2, WWW, settle, with_sites
 from tests.election.migration.earlier_documents import migrated
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 LATER = "later.example.org"
 LBS = [make_balancer(name, IP_1, IP_2) for name in (WWW, API, LATER)]
 CHECK = f"tcp://{IP_2}:80"

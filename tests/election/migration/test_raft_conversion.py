@@ -3,8 +3,6 @@
 This is rule 5.10 of `leadership.md`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing

@@ -1,7 +1,5 @@
 """Before the first write in format 3, a state file of an earlier release is kept beside it."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs commands on in-process Raft members, and reads their results."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.election.raft.storage.command_codec import (

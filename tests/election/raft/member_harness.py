@@ -1,7 +1,5 @@
 """Runs one Raft member, while the test plays its peers and advances the clock."""
 
-from __future__ import annotations
-
 import random
 import zlib
 from collections.abc import Callable

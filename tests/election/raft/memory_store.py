@@ -4,8 +4,6 @@ It replaces the disk in simulations. `commit` is atomic, as in SQLite, and anyth
 `durable` is lost when the machine stops.
 """
 
-from __future__ import annotations
-
 from dnslb.election.raft.consensus.log import (
     HardState,
     RaftEntry,

@@ -1,7 +1,5 @@
 """Alerts about members that are down or replaced, and that following their advice helps."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from dnslb.election.raft import alert_text
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 COMMAND_PATTERN = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
 
 

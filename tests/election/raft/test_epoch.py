@@ -1,7 +1,5 @@
 """The cluster's epoch is raised above a marker that the operator has approved taking over."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -12,7 +10,7 @@ from dnslb.errors import StoreError
 from dnslb.model.election.lease import EPOCH_MAX
 from tests.election.raft.daemons import raft_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 @pytest.mark.slow

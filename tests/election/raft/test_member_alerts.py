@@ -1,7 +1,5 @@
 """An alert about one member stays known to the cluster, whichever member leads."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

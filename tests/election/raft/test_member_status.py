@@ -1,7 +1,5 @@
 """Each member's view of its peers' contact with the leader."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 
@@ -21,7 +19,7 @@ from dnslb.election.raft.status.connectivity import (
 from dnslb.errors import InvalidValue
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 @pytest.mark.slow

@@ -1,7 +1,5 @@
 """What a member reports and refuses while the others run a release with another command version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Raft commands that no member can decode."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

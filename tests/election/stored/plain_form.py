@@ -5,8 +5,6 @@ plain form, a pair is one string with a space, bytes are hexadecimal, and a set 
 Empty tables are left out, and so is a field whose value is empty, zero or false by default.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from dataclasses import is_dataclass
@@ -24,7 +22,7 @@ _RECORDED_NAMES = {"withdrawal_ages": "lost", "by_name": "prints"}
 """The names that the ``expected.json`` files have for today's fields."""
 _MIGRATION_MARKS = ("lbs_without_providers", "migrated_names")
 """The fields in which the migration notes what the data lacks. They have their own tests."""
-Plain = dict[str, Any]
+type Plain = dict[str, Any]
 
 
 def describe(saved_state: SavedState, guard_reference_age_s: float = 0.0) -> Plain:

@@ -7,8 +7,6 @@ directory, and give every new table and field a value there. Do so right after t
 `write_files` follows today's classes. Never record a release again: its files are what users have.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import subprocess

@@ -3,15 +3,13 @@
 `record` runs this file on a release's source, without its tests, so it imports only `dnslb`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from types import UnionType
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, TypeAliasType, Union, get_args, get_origin, get_type_hints
 from unittest.mock import patch
 
 from msgspec import structs
@@ -57,7 +55,7 @@ from dnslb.model.state.notifier_state import NotifierState
 from dnslb.model.state.stored_state import RecordDecisions, State, command_key
 from dnslb.model.state.tables import diff_tables
 
-Plain = dict[str, Any]
+type Plain = dict[str, Any]
 
 FIELD_BY_RECORDED_NAME = {
     "discovered": "discovered_endpoints",
@@ -78,6 +76,8 @@ NONCE = "a1b2c3"
 
 def build(kind: Any, plain: Any) -> Any:
     """Return the value of type ``kind`` that has this plain form."""
+    if isinstance(kind, TypeAliasType):
+        return build(kind.__value__, plain)
     origin = get_origin(kind)
     arguments = get_args(kind)
     if plain is None:

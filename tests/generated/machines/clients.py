@@ -1,12 +1,10 @@
 """Works out where clients may connect, from the answers that name servers have given."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 
-Answers = Mapping[tuple[str, str], int]
+type Answers = Mapping[tuple[str, str], int]
 """The TTL of each pair of a name and an address or CNAME target."""
 
 

@@ -4,8 +4,6 @@ The program blocks, so it needs threads. Each takes turns with the event loop: t
 until the thread ends or waits, and then waits in its place. A run therefore stays deterministic.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import threading

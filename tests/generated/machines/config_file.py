@@ -1,7 +1,5 @@
 """Renders the servers and load balancers that an operator would write for a `World`."""
 
-from __future__ import annotations
-
 from tests.generated.config_files import format_check_url, render_toml
 from tests.generated.machines.fleet import GROUPS, MAIL_TTL_S, ZONE, Machine, Service, World
 

@@ -1,7 +1,5 @@
 """A scenario with machines, and the state of those machines while it runs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Generates a `Fleet` from a seed: an installation, and one or two episodes of work on it."""
 
-from __future__ import annotations
-
 import random
 
 from tests.generated.machines.fleet import EXTRA_SERVICES, Fleet

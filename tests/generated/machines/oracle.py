@@ -11,8 +11,6 @@ It knows no endpoints, overrides or votes, so it cannot repeat an error in dnslb
 - ``missing``: a working machine is not in DNS after its clear, or at the end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.generated.machines.clients import Clients

@@ -1,7 +1,5 @@
 """The shortest scenario with machines for each bug that has been fixed."""
 
-from __future__ import annotations
-
 from tests.generated.machines.fleet import Fleet
 from tests.generated.scenario import Step
 

@@ -1,7 +1,5 @@
 """Connects the simulated installation to a `World` of machines, and to their clients."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,9 +1,6 @@
 """Operates machines as `docs/guides/servers.md` describes, and has the oracle judge the results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -11,9 +8,7 @@ from tests.generated.machines.fleet import EXTRA_SERVICES, Machine, Service
 from tests.generated.machines.oracle import DETECTION_S, MachineOracle
 from tests.generated.oracle import Violation
 from tests.generated.scenario import Step
-
-if TYPE_CHECKING:
-    from tests.generated.machines.simulation import FleetSimulation
+lazy from tests.generated.machines.simulation import FleetSimulation
 
 DEPLOY_JOB = "deployment"
 DRAIN_TIMEOUT_S = 200

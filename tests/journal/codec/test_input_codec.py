@@ -1,7 +1,5 @@
 """Every event can be written and read back."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import fields, is_dataclass
 from typing import get_args

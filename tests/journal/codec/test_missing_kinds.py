@@ -1,7 +1,5 @@
 """Checks in journals up to 0.12.0 get the kind that those releases guessed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The journal's state lines reproduce every table of `State`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """A what-if with the running configuration reproduces the real changes, also across restarts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

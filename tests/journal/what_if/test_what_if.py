@@ -1,7 +1,5 @@
 """What another configuration would have done, and what an outage would do."""
 
-from __future__ import annotations
-
 import json
 import logging
 from dataclasses import replace

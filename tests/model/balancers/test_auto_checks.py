@@ -1,7 +1,5 @@
 """Auto-detected checks: what is derived from a server's responses, and how it is then checked."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice

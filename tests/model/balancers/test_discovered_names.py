@@ -1,7 +1,5 @@
 """Stored declarations expand into load balancers with their table's policy and checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes

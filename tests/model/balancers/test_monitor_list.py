@@ -1,7 +1,5 @@
 """A vote stays with its monitor when the list of monitors changes."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

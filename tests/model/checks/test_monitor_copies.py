@@ -1,7 +1,5 @@
 """A copy of a monitor that skips validation cannot be told from a validated one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.checks.monitor import Monitor

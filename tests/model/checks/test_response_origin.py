@@ -1,7 +1,5 @@
 """Which responses count as coming from a cache, a file or the proxy itself."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

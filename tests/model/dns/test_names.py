@@ -1,7 +1,5 @@
 """Conversion between names as users write them and their form in DNS."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Routine calls of all instances together stay within half of a service's rate limit."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """Which names a wildcard covers, by the rules of RFC 4592."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.dns.wildcards import Wildcard, find_wildcards

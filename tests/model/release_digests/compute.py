@@ -5,8 +5,6 @@
 The JSON files are the output of the released wheels. Never regenerate them from the source tree.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import json

@@ -3,8 +3,6 @@
 Identifiers are renamed as modules are imported, and string literals are not, as in a refactoring.
 """
 
-from __future__ import annotations
-
 import ast
 import runpy
 import sys

@@ -1,7 +1,5 @@
 """Which load balancers differ between two statuses."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """The per-minute history of the agents' votes."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP

@@ -1,7 +1,5 @@
 """Large DNS responses are parsed one at a time, so that the event loop stays responsive."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from collections import Counter

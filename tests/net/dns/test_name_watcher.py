@@ -1,7 +1,5 @@
 """Determining a name's records from several responses."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

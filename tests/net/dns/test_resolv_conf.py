@@ -1,7 +1,5 @@
 """`/etc/resolv.conf` and `/etc/hosts` are parsed as the C library parses them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The resolver follows names at a real `named` whose records change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import dns.flags

@@ -1,7 +1,5 @@
 """The DNS message parser agrees with dnspython, and rejects corrupt messages."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

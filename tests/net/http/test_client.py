@@ -1,7 +1,5 @@
 """The HTTP client and its users: closing abandoned connections, and the state after a failure."""
 
-from __future__ import annotations
-
 import base64
 import gc
 import socket

@@ -1,7 +1,5 @@
 """A handler can tell a client that has gone from one that has only stopped sending."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

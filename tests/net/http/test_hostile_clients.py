@@ -1,7 +1,5 @@
 """Each hostile client gets an error or is disconnected, and other clients are not affected."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import chain, repeat

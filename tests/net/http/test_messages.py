@@ -1,7 +1,5 @@
 """Parsing of HTTP requests, and validation of responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.net.http.messages import (

@@ -1,7 +1,5 @@
 """The environment names the proxy for a URL, as curl and Go read it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import ConfigError

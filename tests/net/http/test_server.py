@@ -1,7 +1,5 @@
 """The HTTP server's connection limit, eviction and shutdown."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

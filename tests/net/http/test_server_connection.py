@@ -1,7 +1,5 @@
 """Requests and responses on one connection with a well-behaved client."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

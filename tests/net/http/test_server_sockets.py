@@ -3,8 +3,6 @@
 No test here depends on timing: an awaited event happens, or the run's timeout reports the hang.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Service accounts and kubeconfigs are loaded."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Connecting to the API server: configurations, rotating credentials and deadlines."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """A kubeconfig that yields no credentials fails at once, naming its plugin but no secret."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """A session follows its kubeconfig, and does not depend on files that have gone."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from base64 import b64encode

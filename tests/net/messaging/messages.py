@@ -1,7 +1,5 @@
 """The messages that the tests of the Apprise worker send."""
 
-from __future__ import annotations
-
 from dnslb.net.messaging.protocol import Message
 
 FIRST_LINE = "critical: outage (www.example.org) [prod_eu]"

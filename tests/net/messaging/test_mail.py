@@ -1,7 +1,5 @@
 """Mail arrives through a real Postfix, with STARTTLS and a login."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.config.syntax.value_parsing import Secret

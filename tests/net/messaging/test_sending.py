@@ -1,7 +1,5 @@
 """The real worker sends to strict doubles of the services, through a proxy with a login."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

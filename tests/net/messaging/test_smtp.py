@@ -1,7 +1,5 @@
 """A mail server may take much longer to confirm a mail than to respond to a command."""
 
-from __future__ import annotations
-
 import smtplib
 import socket
 

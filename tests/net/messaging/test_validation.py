@@ -1,7 +1,5 @@
 """URLs are validated without sending anything, and errors never quote them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Raising the limit of open files, tested in a separate process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

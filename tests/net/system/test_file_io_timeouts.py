@@ -1,7 +1,5 @@
 """File operations that hang fail with an error after a bounded time."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

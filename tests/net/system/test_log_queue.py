@@ -1,7 +1,5 @@
 """A log reader that stalls blocks neither the daemon nor the agent, and lost lines are counted."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import logging

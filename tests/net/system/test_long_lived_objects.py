@@ -1,7 +1,5 @@
 """Pausing the garbage collector while long-lived objects are created."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

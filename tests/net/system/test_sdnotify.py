@@ -1,7 +1,5 @@
 """The notifications sent to systemd, and that the daemon does not depend on their delivery."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

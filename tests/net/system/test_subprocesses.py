@@ -1,7 +1,5 @@
 """Subprocesses end within their timeout, and inherit none of the daemon's secrets."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

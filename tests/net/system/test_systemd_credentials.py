@@ -1,7 +1,5 @@
 """Where systemd passes the secrets, messages say that a changed one needs a restart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

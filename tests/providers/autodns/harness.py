@@ -5,8 +5,6 @@ traffic on loopback, so waiting for the call budget takes a few hundredths of a 
 are repeatable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any

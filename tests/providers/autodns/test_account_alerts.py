@@ -1,7 +1,5 @@
 """Account alerts: rejected credentials are reported at once, and password expiry daily."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Bulk changes of many zones in one AutoDNS call: the request, confirmation and failures."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The call budget on a mock clock: it keeps the rate, starves no caller and loses no slot."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """The AutoDNS encoding of zones and changes, compared with a simple model."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

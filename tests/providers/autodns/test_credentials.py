@@ -1,7 +1,5 @@
 """AutoDNS credentials can be rejected and rotated, and are never printed."""
 
-from __future__ import annotations
-
 import logging
 from base64 import b64encode
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """AutoDNS faults: rate limits, rejections, error bursts, resets, slow and malformed responses."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """At AutoDNS the marker is taken by read, write and read; a race leaves at most one writer."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

@@ -1,7 +1,5 @@
 """The content of an HTTP dump, which contains no secret in any encoding."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """The daily check of the password's expiry."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

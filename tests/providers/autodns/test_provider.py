@@ -1,7 +1,5 @@
 """The AutoDNS provider over real sockets: its requests, comparisons and refusals."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

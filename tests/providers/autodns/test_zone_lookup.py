@@ -1,7 +1,5 @@
 """Zone lookup: paging, cache age, same-named zones on different servers, and doubtful listings."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

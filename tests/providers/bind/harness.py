@@ -1,7 +1,5 @@
 """An RFC 2136 provider on a real BIND, and the operations that its tests share."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
@@ -20,7 +18,7 @@ from tests.system.servers.named import DNSLB_TSIG_KEY, Named
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
-ZoneEdit = Callable[[dns.update.UpdateMessage], object]
+type ZoneEdit = Callable[[dns.update.UpdateMessage], object]
 
 
 def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:

@@ -4,8 +4,6 @@ It responds as the test specifies: late, in fragments, incorrectly or not at all
 behaviour is tested against a real one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -23,8 +21,8 @@ from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from tests.system.servers.named import to_dnspython_key
 
 HOST, PORT = "ns.test", 53
-Stream = trio.abc.Stream
-MessageHandler = Callable[["ScriptedServer", Stream, bytes], Awaitable[None]]
+type Stream = trio.abc.Stream
+type MessageHandler = Callable[[ScriptedServer, Stream, bytes], Awaitable[None]]
 
 
 def socket_stream_pair() -> tuple[Stream, Stream]:

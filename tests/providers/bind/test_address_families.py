@@ -1,7 +1,5 @@
 """`dnslb check provider` with an update policy that grants only some address families."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Persistent connections that close, hang or return garbage, and which requests are retried."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import dns.rcode

@@ -1,7 +1,5 @@
 """Taking the marker at a real BIND: who may take it, concurrent attempts, and obstacles."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -170,7 +168,7 @@ async def test_exactly_one_of_many_concurrent_takes_succeeds(
     assert await read_marker_records(server) == marker_records_for(winning_tokens[0])
 
 
-AsyncAction = Callable[[], Awaitable[None]]
+type AsyncAction = Callable[[], Awaitable[None]]
 
 
 def inject_before_write(fence: Fence, action: AsyncAction, monkeypatch: pytest.MonkeyPatch) -> None:

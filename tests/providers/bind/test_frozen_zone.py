@@ -1,7 +1,5 @@
 """A controller in front of a real BIND whose zone is frozen and then thawed."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged

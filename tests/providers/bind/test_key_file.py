@@ -1,7 +1,5 @@
 """Parsing of key files from tsig-keygen, intact and with editing errors."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Testing whether a server would accept our updates, without changing anything."""
 
-from __future__ import annotations
-
 import dns.message
 import dns.opcode
 import dns.rcode

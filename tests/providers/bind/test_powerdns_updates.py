@@ -1,7 +1,5 @@
 """Dynamic updates to a real PowerDNS, which compares prerequisites as text."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing

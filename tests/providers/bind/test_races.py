@@ -3,8 +3,6 @@
 The runs are seeded, and use a real BIND.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable
@@ -32,8 +30,8 @@ from tests.providers.bind.harness import (
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(6))
-PausePoint = Literal["planned", "prepared", "sending"]
-RivalKind = Literal["successor", "next epoch", "stranger", "reset"]
+type PausePoint = Literal["planned", "prepared", "sending"]
+type RivalKind = Literal["successor", "next epoch", "stranger", "reset"]
 
 
 @dataclass

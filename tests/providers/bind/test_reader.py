@@ -1,7 +1,5 @@
 """Reading from a real BIND in cases where a response does not directly show the zone's content."""
 
-from __future__ import annotations
-
 import dns.update
 import pytest
 import trio

@@ -1,7 +1,5 @@
 """Each refusal by a real BIND changes nothing, and becomes an error that names the fix."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 
@@ -281,7 +279,7 @@ async def test_update_through_a_forwarding_secondary_succeeds(start_named: Start
 
 # ----------------------------------------------------------------------------- keys and clocks
 
-ProviderOperation = Callable[[Rfc2136Provider], Awaitable[object]]
+type ProviderOperation = Callable[[Rfc2136Provider], Awaitable[object]]
 PROVIDER_OPERATIONS: dict[str, ProviderOperation] = {
     "find": lambda provider: provider.find_zone(WWW),
     "read": lambda provider: provider.read(ZONE, frozenset({WWW})),

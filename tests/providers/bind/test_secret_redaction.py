@@ -1,7 +1,5 @@
 """The TSIG secret appears in no error, log or repr."""
 
-from __future__ import annotations
-
 import base64
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """After the server address changes, nothing read from the old server is attributed to the new."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -26,7 +24,7 @@ from tests.system.servers.named import (
     key_statement,
 )
 
-ServerPair = tuple[Named, Named]
+type ServerPair = tuple[Named, Named]
 
 
 @pytest.fixture

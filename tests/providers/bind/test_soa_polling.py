@@ -1,7 +1,5 @@
 """External changes at a real BIND are detected, and its responses are interpreted correctly."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 from collections.abc import Callable, Collection

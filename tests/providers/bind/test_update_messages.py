@@ -1,7 +1,5 @@
 """Our update messages, as parsed by an independent implementation (dnspython)."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Writing to a real BIND: many changes, concurrent writers and interrupted writes."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

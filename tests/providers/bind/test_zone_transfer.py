@@ -1,7 +1,5 @@
 """Zone transfers (AXFR) agree with an independent implementation, and are never partial."""
 
-from __future__ import annotations
-
 import logging
 import random
 import time

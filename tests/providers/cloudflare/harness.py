@@ -1,7 +1,5 @@
 """Runs the Cloudflare provider against the double of its API."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

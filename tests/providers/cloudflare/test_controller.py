@@ -1,7 +1,5 @@
 """The controller with the Cloudflare provider: what survives a restart, and what is reported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

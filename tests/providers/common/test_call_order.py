@@ -1,7 +1,5 @@
 """A failover's provider calls go ahead of those of other jobs (`guard.md` 3.17)."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

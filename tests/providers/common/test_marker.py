@@ -1,7 +1,5 @@
 """The ownership marker's format, and which token may supersede which."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

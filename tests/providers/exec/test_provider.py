@@ -1,7 +1,5 @@
 """The exec provider's contract with its command, and the hosts file example."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess
@@ -15,6 +13,7 @@ import trio
 from dnslb.cli.check import main as check
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
+from dnslb.daemon.publish import verification
 from dnslb.daemon.publish.verification import make_dns_clients, make_verifier
 from dnslb.errors import (
     OutcomeUnknown,
@@ -484,7 +483,7 @@ async def test_changes_are_verified_at_the_servers_in_the_ns_records(
     loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, setting: str, is_guess: bool
 ) -> None:
     monkeypatch.setattr(servers, "resolve_name_servers", AsyncMock(return_value=("ns.example",)))
-    monkeypatch.setattr(servers, "resolve_addresses", AsyncMock(return_value=("127.0.0.9",)))
+    monkeypatch.setattr(verification, "resolve_addresses", AsyncMock(return_value=("127.0.0.9",)))
     config = loader.load(SETTINGS + setting)
     bundle = make_provider_bundle(config, Clock())
     assert make_verifier(config, bundle, Clock(), lambda zone: ()) is not None

@@ -1,7 +1,5 @@
 """Which hosted zone Route 53 uses for a name, and that one zone's failure affects no other."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -3,8 +3,6 @@
 Nothing here imports them, so that tests can be collected without the extra.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib.util
 import json

@@ -1,7 +1,5 @@
 """The octoDNS bridge on the JSON-file test provider, and a worker pass without a process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncIterator, Callable

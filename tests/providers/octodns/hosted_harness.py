@@ -1,7 +1,5 @@
 """Runs real octoDNS classes in this process, against doubles of their services."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import os

@@ -1,7 +1,5 @@
 """What the octoDNS classes of the extra ``tests-hosted`` need beyond the conformance suites."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Unreviewed versions and exceeded quotas are reported before they impair a failover."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Workers are cleaned up and errors reported when a class crashes, hangs, prints or is killed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fencing through octoDNS: which requests reach the worker, and which are refused before that."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

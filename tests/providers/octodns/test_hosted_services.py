@@ -1,7 +1,5 @@
 """What the real octoDNS classes do to failover at Cloudflare, Route 53, Hetzner and deSEC."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

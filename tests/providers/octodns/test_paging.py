@@ -1,7 +1,5 @@
 """A listing of several pages is either complete or an error."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 
 import pytest

@@ -1,7 +1,5 @@
 """A zone that is too slow or too large for a failover is reported while all is healthy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

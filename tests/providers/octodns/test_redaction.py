@@ -1,7 +1,5 @@
 """Secrets are redacted from third-party messages, in any encoding."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from html import escape

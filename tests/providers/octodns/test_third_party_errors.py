@@ -1,7 +1,5 @@
 """Exceptions from third-party classes: their messages, and whether they are retried."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How a worker pass reads a zone and applies a plan, with a provider class that injects faults."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

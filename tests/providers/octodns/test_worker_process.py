@@ -1,7 +1,5 @@
 """Starting and stopping a worker, and the error for a process that is not a worker."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

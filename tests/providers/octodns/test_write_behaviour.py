@@ -1,7 +1,5 @@
 """Which octoDNS classes may write, based on how they are known to apply changes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Zone lookup through octoDNS: candidates, caching, and inconclusive results."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

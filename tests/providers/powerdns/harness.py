@@ -1,7 +1,5 @@
 """Builds a PowerDNS provider, its writes and scripted API responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey

@@ -1,7 +1,5 @@
 """PowerDNS: a failover reaches secondaries and keeps DNSSEC valid, or is reported beforehand."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The text of the Lua records. `tests/system/guides/test_weights_guide.py` runs them."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.model.steering import Pool, SteeredName, parse_clients

@@ -1,7 +1,5 @@
 """The PowerDNS provider against a real server: data that it preserves, and its error messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -222,7 +220,7 @@ RECORDS_BODY = b"""{"id": "example.org.", "name": "example.org.", "rrsets": [
    "records": [{"content": "\\"dnslb owner=tests epoch=1 term=1 nonce=nonce\\""}]}]}"""
 
 
-ServerFactory = Callable[..., Any]
+type ServerFactory = Callable[..., Any]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """How long the replicas of a zone are taken to cache responses, with a real PowerDNS."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """AWS credential sources that fail, hang or print secrets, and web identity against moto's STS."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

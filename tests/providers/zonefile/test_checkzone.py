@@ -1,7 +1,5 @@
 """A zone file that was already invalid raises an alert, and writes continue."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Editing zone file text: where records are placed, and which edits are refused."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from textwrap import dedent

@@ -1,7 +1,5 @@
 """Many renames share few syncs, and a write is confirmed only by a sync that began after it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Which processes count as a `named` that reads zone files, and what it may read."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

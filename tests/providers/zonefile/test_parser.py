@@ -1,7 +1,5 @@
 """Parsing of zone files, and the error for each unsupported construct."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.errors import ProviderRefusal

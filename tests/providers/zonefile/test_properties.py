@@ -1,7 +1,5 @@
 """In any zone file, our RRsets change, and all other records keep their bytes and their meaning."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterable
@@ -59,7 +57,7 @@ def plan_for(zone: ZoneText, desired_by_key: dict[RRsetKey, RRset | None]) -> Pl
     return Plan(ZONE, changes, 0) if changes else None
 
 
-ZoneRecords = dict[tuple[str, str], tuple[int, frozenset[str]]]
+type ZoneRecords = dict[tuple[str, str], tuple[int, frozenset[str]]]
 
 
 def parse_with_dnspython(text: str) -> ZoneRecords:

@@ -1,7 +1,5 @@
 """Zone files on a real disk: what is preserved, what is refused, and the state after a failure."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

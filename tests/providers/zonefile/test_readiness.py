@@ -1,7 +1,5 @@
 """The readiness check of zone files: it reports what a write would refuse, and changes nothing."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

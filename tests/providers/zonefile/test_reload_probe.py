@@ -1,7 +1,5 @@
 """The reload test of a zone file: its marker, and its sequence in simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

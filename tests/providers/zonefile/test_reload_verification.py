@@ -1,7 +1,5 @@
 """Which servers verify a new zone file, and the rollback when they do not load it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A zone file that repeats its SOA record, as the output of `dig axfr` does, works as in BIND."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

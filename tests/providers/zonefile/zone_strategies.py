@@ -3,8 +3,6 @@
 The files are valid by construction, and dnspython is the reference for their meaning.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Sample etcd errors and monitor lists."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 

@@ -1,7 +1,5 @@
 """Both etcd APIs in cases that are hard to produce for real: gaps, huge values, expired tokens."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -28,7 +26,7 @@ from tests.sources.statuses import HTTP_MONITOR, READY_PATH_MONITOR
 
 URL = "http://192.0.2.53:2379"
 V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
-CallHandler = Callable[[str, str, bytes | None], ClientResponse]
+type CallHandler = Callable[[str, str, bytes | None], ClientResponse]
 
 
 class FakeStreamingResponse:

@@ -1,7 +1,5 @@
 """Decoding of etcd's responses. A key counts as missing only if etcd itself reports that."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from typing import Any

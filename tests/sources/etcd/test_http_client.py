@@ -1,7 +1,5 @@
 """HTTP to etcd over real sockets: limits, and that credentials reach only the intended host."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
@@ -15,7 +13,7 @@ from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge
 from tests.patience import WAIT_TIMEOUT_S
 
 AUTH_HEADERS = {"Authorization": "Basic c2VjcmV0"}
-StartServer = Callable[[bytes], Awaitable["CannedServer"]]
+type StartServer = Callable[[bytes], Awaitable[CannedServer]]
 
 
 class CannedServer:

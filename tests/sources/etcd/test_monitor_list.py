@@ -1,7 +1,5 @@
 """When statuses that are indexed by position can be assumed to refer to our monitor list."""
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock
 

@@ -1,7 +1,5 @@
 """Decoding of a report in etcd, its freshness on arrival, and when a key is read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Endpoints on loopback with scripted responses, for tests of the checks."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import socket
@@ -11,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 import trio
 import trustme
 
-Serve = Callable[[trio.abc.Stream], Awaitable[None]]
+type Serve = Callable[[trio.abc.Stream], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager

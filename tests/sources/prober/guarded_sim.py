@@ -1,7 +1,5 @@
 """Runs the prober's schedule for servers with limiters, which respond with status codes."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Runs the prober's schedule for two servers that host many names, in simulated time."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable
 

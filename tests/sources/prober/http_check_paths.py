@@ -1,7 +1,5 @@
 """Runs an http check in both ways: on its own, and on the prober's fast path without a task."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import trio

@@ -1,7 +1,5 @@
 """Runs the prober with scripted check results."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Callable, Collection, Container
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The limits and the order of the first checks and rechecks of a shared server's pages."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP

@@ -1,7 +1,5 @@
 """The check cadence: checks are spread out, never drift, and never catch up in a burst."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, strategies as st
 

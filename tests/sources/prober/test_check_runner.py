@@ -1,7 +1,5 @@
 """Many concurrent checks: their results, cancellation and cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

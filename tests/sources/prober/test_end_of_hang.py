@@ -1,7 +1,5 @@
 """When a hang of both address families ends, no name looks as if it had lost IPv6."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The down votes of one outage are reported together while the process is short of CPU."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

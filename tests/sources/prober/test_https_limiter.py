@@ -1,7 +1,5 @@
 """The limit on concurrent https requests, against simulated servers."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

@@ -3,8 +3,6 @@
 The intervals are so long that only a closed idle connection can explain a timely check.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

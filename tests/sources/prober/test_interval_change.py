@@ -1,7 +1,5 @@
 """A check that differs only in its interval keeps its vote when the monitor list changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

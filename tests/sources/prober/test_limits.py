@@ -1,7 +1,5 @@
 """The prober limits concurrent checks, so that file descriptors remain for the rest of dnslb."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

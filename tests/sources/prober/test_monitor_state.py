@@ -1,7 +1,5 @@
 """The state of one monitor: follow-up checks, missed checks and the reported result."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.monitor_list import MonitorList

@@ -1,7 +1,5 @@
 """What ``dnslb check`` and the prober report about a real nginx and the application behind it."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager

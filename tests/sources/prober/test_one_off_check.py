@@ -1,7 +1,5 @@
 """One-off checks share the CA certificates for a short time."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

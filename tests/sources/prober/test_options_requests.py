@@ -1,7 +1,5 @@
 """Some regular checks send OPTIONS, to notice a failed application behind a cache."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

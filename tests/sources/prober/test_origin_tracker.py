@@ -1,7 +1,5 @@
 """How signs of a cached response become notes, reach the daemon and raise warnings."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """A sample of failed pages shows that a server's application has failed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 The handshakes are real, and each takes a long time on a mock clock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import ssl

@@ -1,7 +1,5 @@
 """URL checks that take turns at a port still notice the failure of their server at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer

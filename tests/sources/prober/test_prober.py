@@ -1,7 +1,5 @@
 """The prober with scripted checks on a mock clock, and then on real sockets."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Collection
 

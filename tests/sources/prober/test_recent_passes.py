@@ -1,7 +1,5 @@
 """The prober reports passes after a forced recheck and during a failure, and only real ones."""
 
-from __future__ import annotations
-
 import trio
 from trio.testing import MockClock
 

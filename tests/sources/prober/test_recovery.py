@@ -1,7 +1,5 @@
 """Pages that failed together with their server return together."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.votes.health import DOWN, UP

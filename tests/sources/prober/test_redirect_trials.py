@@ -1,7 +1,5 @@
 """A check that accepts a redirect to ``www`` follows it once the server hosts that website."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

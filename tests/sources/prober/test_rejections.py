@@ -1,7 +1,5 @@
 """A limiter responds without asking the application, so its response is no evidence."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

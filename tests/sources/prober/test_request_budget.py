@@ -1,7 +1,5 @@
 """An agent's website checks stay below common limits, and back off from stricter ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.model.balancers.auto_checks import AutoCheck

@@ -1,7 +1,5 @@
 """Requests to a server with a rate limit are spaced out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import patch
 

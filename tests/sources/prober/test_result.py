@@ -1,7 +1,5 @@
 """Whether an error counts as a failure of the endpoint or as a local problem."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

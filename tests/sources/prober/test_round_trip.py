@@ -1,7 +1,5 @@
 """The measurement of round-trip times, in the schedule alone and in the prober."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

@@ -1,7 +1,5 @@
 """One rule judges a shared server, whatever else its agent is doing."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The schedule in simulated time: when checks start, and what is reported."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

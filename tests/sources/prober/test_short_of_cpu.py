@@ -1,7 +1,5 @@
 """The real prober in a process whose checks need twice the CPU that it gets."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

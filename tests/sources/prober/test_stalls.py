@@ -4,8 +4,6 @@ Each seed determines how long and how often the machine stalls, and whether pack
 meanwhile. No healthy endpoint is ever reported down, and failed ones are withdrawn.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Container
 from dataclasses import dataclass

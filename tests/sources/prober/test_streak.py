@@ -1,7 +1,5 @@
 """`Vote`: how consecutive check results change the reported state of an endpoint."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

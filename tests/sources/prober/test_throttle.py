@@ -1,7 +1,5 @@
 """The order and the pace of checks while the process is short of CPU."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

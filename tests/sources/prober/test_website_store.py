@@ -1,7 +1,5 @@
 """What is known about each website outlasts a restart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A receiver on loopback, its delivered reports, and clients with each kind of certificate."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The alert about an agent's certificate that expires soon."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The agent's half of the codec: decoding monitor lists and encoding statuses."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

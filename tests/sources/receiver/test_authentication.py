@@ -1,7 +1,5 @@
 """The receiver authenticates agents by certificate, name and configuration."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

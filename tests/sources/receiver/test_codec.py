@@ -1,7 +1,5 @@
 """The receiver's codec: encoding monitor lists, decoding statuses, and the error messages."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

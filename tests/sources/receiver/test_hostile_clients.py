@@ -1,7 +1,5 @@
 """Slow, oversized, malformed and hostile requests to the receiver do not affect other agents."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

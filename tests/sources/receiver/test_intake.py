@@ -1,7 +1,5 @@
 """The rate limit on one agent's posts: delays, coalescing and ordering."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

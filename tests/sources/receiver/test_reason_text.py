@@ -3,8 +3,6 @@
 The strings in this file are wire formats. Do not update them when a message is reworded.
 """
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """The receiver's responses and refusals, over real mutual TLS on loopback."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import AsyncIterator

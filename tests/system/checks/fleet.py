@@ -1,7 +1,5 @@
 """A daemon with standalone agents, over real mutual TLS."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The README's configuration in a private network: dnslb, BIND, and an nginx for each address."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

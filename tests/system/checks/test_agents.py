@@ -1,7 +1,5 @@
 """Three agents over real mutual TLS: the built-in prober and two `dnslb agent` processes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ping check, against the kernel of hosts in network namespaces."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """The service checks against the real servers: running, hung, stopped and recovered."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import closing
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Each situation has its own installation. They run side by side, because they mostly wait.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor

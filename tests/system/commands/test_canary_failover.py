@@ -1,7 +1,5 @@
 """The canary fails wherever a failover would: with a faulty script, or a serial that stays."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import AsyncMock

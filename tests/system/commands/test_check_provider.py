@@ -1,7 +1,5 @@
 """``dnslb check provider`` and its canary, against a real BIND and the AutoDNS double."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -24,7 +22,7 @@ from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, Provider
 from tests.system.servers.named import UPDATE_POLICY, StartNamed
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 WWW, CANARY_NAME = f"www.{ZONE}", f"canary.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))

@@ -1,7 +1,5 @@
 """The commands work for an installation whose names are all discovered, with a real BIND."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The demo as a new user runs it: a separate process, plain output, and complete cleanup."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

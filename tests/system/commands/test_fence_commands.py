@@ -1,7 +1,5 @@
 """``dnslb adopt`` and ``dnslb fence reset`` against a real BIND and the AutoDNS double."""
 
-from __future__ import annotations
-
 import io
 import shutil
 from pathlib import Path
@@ -17,7 +15,7 @@ from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
-OutputCapture = pytest.CaptureFixture[str]
+type OutputCapture = pytest.CaptureFixture[str]
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 

@@ -1,7 +1,5 @@
 """``dnslb init`` with a local and with a remote real `named`, in a private network."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`plan` shows the lowering of a long TTL as a change."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

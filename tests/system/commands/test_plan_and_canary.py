@@ -1,7 +1,5 @@
 """``dnslb plan`` with shared providers changes nothing; a canary beside a daemon disturbs none."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """``check provider``, ``plan`` and ``init`` on a name whose addresses are in an included file."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A [discover] table whose only source is a targets file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The log of a running daemon shows an outage from beginning to end."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The daemon as a process, with real endpoints and a zone file, with and without faults."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -3,8 +3,6 @@
 The daemon has a network without routes, because a damaged URL may name any host.
 """
 
-from __future__ import annotations
-
 import gzip
 import random
 import re

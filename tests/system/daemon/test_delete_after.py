@@ -1,7 +1,5 @@
 """A daemon deletes undeclared names from a real BIND, or holds that for approval."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How a daemon reacts when the operator reassigns or removes its zone's marker, and recovers."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

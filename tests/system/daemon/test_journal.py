@@ -1,7 +1,5 @@
 """A restarted daemon reports the history of its killed predecessor."""
 
-from __future__ import annotations
-
 import json
 import signal
 

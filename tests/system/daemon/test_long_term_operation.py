@@ -3,8 +3,6 @@
 Every name is queried throughout, and must always have a working address.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import signal

@@ -1,7 +1,5 @@
 """A running daemon notifies the operator of alerts that need attention."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

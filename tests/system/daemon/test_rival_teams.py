@@ -1,7 +1,5 @@
 """A daemon keeps a name for its namespace at a real BIND, also without its stored state."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A single instance whose state directory is lost while it runs (`leadership.md` 3.12)."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Iterator

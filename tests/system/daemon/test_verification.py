@@ -1,7 +1,5 @@
 """End to end: endpoints fail and recover, and the daemon verifies each change at a real named."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import urllib.request

@@ -1,7 +1,5 @@
 """Runs the etcd source in this process against a real etcd, and records its reports and alerts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A three-member etcd in which one member fails, then the majority, and then all recover."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

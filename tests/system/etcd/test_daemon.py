@@ -1,7 +1,5 @@
 """The daemon with a real etcd: the Go program's test cases, mixed fleets, and etcd failures."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

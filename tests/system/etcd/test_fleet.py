@@ -4,8 +4,6 @@ The Go programs are simulated from their documented protocols; etcd, the daemon 
 real.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The monitor list in a real etcd: which API stores it, and when it is written."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from pathlib import Path
 

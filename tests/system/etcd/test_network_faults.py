@@ -1,7 +1,5 @@
 """Network faults between dnslb and etcd: disconnects, stalls, delays and false responses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 
@@ -18,7 +16,7 @@ __all__ = ["fast_retries"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_retries")]
 parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
-StartProxy = Callable[[Etcd], Awaitable[FaultProxy]]
+type StartProxy = Callable[[Etcd], Awaitable[FaultProxy]]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """The etcd source against a real etcd, with both APIs: new, changed, missed and deleted keys."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

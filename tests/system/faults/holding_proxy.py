@@ -4,8 +4,6 @@ Every byte eventually reaches the real server. The proxy runs in threads, becaus
 server are separate processes.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 

@@ -3,8 +3,6 @@
 They test the exhaustion of connection slots; `test_raft_hostile` tests malformed input.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import resource
@@ -22,7 +20,7 @@ SPARE_FDS = 200
 # Of one host's many addresses; members come from the first one, too.
 SOURCE_IPS = ("127.0.0.1", "127.0.0.2")
 TLS_CLIENT_HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(64)
-StallStrategy = Callable[[socket.socket, int], socket.socket]
+type StallStrategy = Callable[[socket.socket, int], socket.socket]
 
 
 def stall_handshake(sock: socket.socket, index: int) -> socket.socket:

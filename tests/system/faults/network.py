@@ -6,8 +6,6 @@ It needs root; otherwise its tests are skipped.
 A partition drops packets in one direction without any error, and closes no connection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess
@@ -187,7 +185,7 @@ def require_namespaces() -> None:
         )
 
 
-MakeNetwork = Callable[..., Network]
+type MakeNetwork = Callable[..., Network]
 
 
 @pytest.fixture

@@ -4,8 +4,6 @@ It is mounted in a private namespace, which leaves this machine's mounts unchang
 with its process. It needs root; otherwise its tests are skipped.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
@@ -51,7 +49,7 @@ class SmallDisk(NetNamespace):
         (self.external_path / "filler").unlink()
 
 
-MakeDisk = Callable[[Path, str], SmallDisk]
+type MakeDisk = Callable[[Path, str], SmallDisk]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """A TCP relay in threads, which gives one test its own route to a shared server on loopback."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable

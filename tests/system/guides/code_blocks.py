@@ -1,7 +1,5 @@
 """Extracts the code blocks from a page of the manual."""
 
-from __future__ import annotations
-
 from tests.repository import ROOT
 
 

@@ -1,7 +1,5 @@
 """Runs the daemon and ``dnslb steer`` on the tables of the weights guide, with local servers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The recipe "Servers with changing addresses", with real BIND and Unbound in a private network."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """The examples in the README and the guides, run as written but for paths and ports."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

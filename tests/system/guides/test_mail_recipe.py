@@ -1,7 +1,5 @@
 """The recipe for mail servers notices a real Postfix whose disk is nearly full."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from dataclasses import replace

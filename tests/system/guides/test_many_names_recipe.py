@@ -1,7 +1,5 @@
 """The recipe under "Servers with many names", with real nginx and BIND."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -5,8 +5,6 @@ run unchanged. The Go program is represented by its data: records at AutoDNS, an
 statuses in etcd.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Follows the weights and geo guide with real name servers, local addresses and no delays."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading
@@ -66,7 +64,7 @@ WHY_SESSION, APPLY_SESSION = code_blocks(GUIDE_PATH, "console")
 PLAIN_LB = f'''[lb."{WWW}"]
 endpoints = ["http://{FRA_IP}/healthz", "http://{NEW_IP}/healthz"]
 '''
-StartPdns = Callable[..., Pdns]
+type StartPdns = Callable[..., Pdns]
 each_version = pytest.mark.parametrize("version", ["5.1", "4.9", "4.7"])
 each_record_form = pytest.mark.parametrize(
     ("version", "name"),

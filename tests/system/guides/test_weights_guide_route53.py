@@ -1,7 +1,5 @@
 """Follows the weights and geo guide against the Route 53 double, which serves no DNS."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 Each replica has only its built-in agent.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import ssl

@@ -4,8 +4,6 @@ Its methods block and act as the cluster administrator. dnslb itself connects wi
 `Namespace.kubeconfig`, as a service account that has only the Role of the shipped manifests.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import subprocess
@@ -22,7 +20,7 @@ from tests.programs import require_program
 from tests.repository import ROOT
 from tests.system.servers.kube_apiserver import KubeApiServer
 
-KubeObject = dict[str, Any]
+type KubeObject = dict[str, Any]
 SERVICE_ACCOUNT = "dnslb"
 _RBAC_GROUP = "rbac.authorization.k8s.io"
 _API_VERSIONS = {

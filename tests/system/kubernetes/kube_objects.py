@@ -3,8 +3,6 @@
 No controller runs there, so the tests write each status as a kubelet or cloud controller would.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any

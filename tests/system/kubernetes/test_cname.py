@@ -1,7 +1,5 @@
 """A real daemon publishes host names from the status of Kubernetes objects as CNAME targets."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

@@ -4,8 +4,6 @@ The tests share one fleet, because starting processes is slow. The observer vali
 response, and checks that the marker never decreases.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from pathlib import Path

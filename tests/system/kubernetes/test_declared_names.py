@@ -1,7 +1,5 @@
 """Names that two real Kubernetes clusters declare, with three members and a real named."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import ExitStack
 

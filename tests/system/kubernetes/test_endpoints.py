@@ -1,7 +1,5 @@
 """A real daemon and the ``dnslb`` commands with endpoints from a real Kubernetes API server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A team with only ``kubectl describe`` learns what happens to its names, on a real API server."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The tests share one fleet, because starting processes is slow.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

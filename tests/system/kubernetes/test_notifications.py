@@ -1,7 +1,5 @@
 """Real replicas with a real API server: a page arrives although the holder cannot send it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`dnslb plan` with ``-election k8s``, on a real API server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

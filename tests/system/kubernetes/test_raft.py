@@ -1,7 +1,5 @@
 """A real Raft cluster with endpoints from a real Kubernetes API server."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A real daemon that publishes to a real named."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import dns.message

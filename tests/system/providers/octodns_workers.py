@@ -3,8 +3,6 @@
 Tests of how a worker starts and stops do not use this; they start it as the daemon does.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

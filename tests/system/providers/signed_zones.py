@@ -1,7 +1,5 @@
 """A daemon that publishes a CNAME in a signed zone, and a resolver that validates it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

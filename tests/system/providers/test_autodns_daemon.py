@@ -4,8 +4,6 @@ Each test starts from the state of a clean shutdown, because otherwise the first
 seconds for a predecessor's (`leadership.md` 2.4).
 """
 
-from __future__ import annotations
-
 import gzip
 import signal
 import time

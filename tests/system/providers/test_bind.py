@@ -1,7 +1,5 @@
 """The daemon as a process with a real named: normal operation, and competing writers."""
 
-from __future__ import annotations
-
 import base64
 import random
 import signal

@@ -1,7 +1,5 @@
 """A daemon whose name server gets another key, or another address, while it runs."""
 
-from __future__ import annotations
-
 import base64
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A Raft cluster of real processes, with the double of Cloudflare's API."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The daemon and ``dnslb check provider`` as processes, with the double of Cloudflare's API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

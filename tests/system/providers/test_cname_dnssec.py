@@ -4,8 +4,6 @@ Everything runs in a private network namespace. Unbound is also the daemon's sys
 which it looks up the targets. Run with ``-s`` to see the number of queries.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """The daemon as a process, publishing with the hosts file example to a real dnsmasq."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

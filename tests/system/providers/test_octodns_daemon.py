@@ -1,7 +1,5 @@
 """The daemon as a process, publishing through octoDNS's own YAML class: the bridge as a whole."""
 
-from __future__ import annotations
-
 import signal
 from base64 import b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The daemon as a process, publishing through the API of a real PowerDNS."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One daemon that writes zone files and to a real named, which is down at first."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The commands and the daemon with ``provider = "route53"``, against moto."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One daemon manages two views of a zone: the external in a file, the internal at a real named."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

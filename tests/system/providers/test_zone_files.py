@@ -1,7 +1,5 @@
 """Zone files that a real named serves, and that operators and other programs also edit."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Creates a cluster's certificates with ``dnslb pki``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.system import daemons

@@ -1,7 +1,5 @@
 """A real Raft cluster that publishes two endpoints to a real named."""
 
-from __future__ import annotations
-
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system.provider_setups import ZONE, BindSetup

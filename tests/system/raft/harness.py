@@ -4,8 +4,6 @@ Each has its built-in agent. ``provider_toml`` and ``lbs`` are added to every co
 {member} replaced by the member's name.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

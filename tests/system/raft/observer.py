@@ -6,8 +6,6 @@ has one writer. The second check assumes that no vote from before an endpoint's 
 still on its way, so a test that delays votes must wait for them between changes.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

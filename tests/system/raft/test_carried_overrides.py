@@ -1,7 +1,5 @@
 """A member that replaces a single instance hands that instance's overrides to its leader."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@
 processes allow.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import time

@@ -1,7 +1,5 @@
 """Members keep their state when their directories are lost, and save only useful snapshots."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from pathlib import Path

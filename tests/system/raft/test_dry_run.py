@@ -1,7 +1,5 @@
 """A member in dry-run mode, among real members and with a real named (rule 3.7)."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from pathlib import Path

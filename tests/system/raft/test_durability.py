@@ -3,8 +3,6 @@
 A decision is acknowledged when dnslbctl reports success. Any other may or may not take effect.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import threading
@@ -21,7 +19,7 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 LB = "www.example.org"
 # A client gets a response within this time, or the outcome is unknown.
 RESPONSE_TIMEOUT_S = 8.0

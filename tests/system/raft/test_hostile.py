@@ -3,8 +3,6 @@
 These tests use no certificates; `test_raft_tls` covers what TLS rejects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket
@@ -28,12 +26,12 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 FLOOD_BYTES = 4 * 1024 * 1024
 RSS_GROWTH_KB_MAX = 16 * 1024
 TLS_HANDSHAKE_PREFIX = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
 FOREIGN_HELLO = encode_handshake_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
-Attack = Callable[[str, random.Random], None]
+type Attack = Callable[[str, random.Random], None]
 
 
 @contextlib.contextmanager

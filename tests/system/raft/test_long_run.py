@@ -1,7 +1,5 @@
 """During an hour of flapping endpoints, resource use levels off and the leader does not change."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -5,8 +5,6 @@ can reach the endpoints' host, so a partitioned agent sees the same as the other
 on it.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import time
@@ -32,7 +30,7 @@ DNS_HOST, WEB_HOST = "dns", "web"
 # There is no recovery delay, and only a refused connection is a failure.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 NO_LEADER_ALERT = "raft-no-leader"
-Routes = tuple[tuple[str, str], ...]
+type Routes = tuple[tuple[str, str], ...]
 # Every member tests its permissions with an update that cannot apply: it requires no SOA record.
 _UPDATE_LOG_PATTERN = re.compile(
     rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'"

@@ -1,7 +1,5 @@
 """A real cluster survives rolling restarts, a full disk and a corrupt database."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -18,7 +16,7 @@ from tests.system.servers.named import StartNamed
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 WWW = f"www.{ZONE}"
 DRAINED_IP = "192.0.2.4"
 SMALL_DISK_MEMBER = "m2"

@@ -1,7 +1,5 @@
 """If a single-member cluster is cloned, the marker decides which of the two may write."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 Only the members' built-in agents vote, so a health state needs two of them.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Callable

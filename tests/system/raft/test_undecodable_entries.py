@@ -1,7 +1,5 @@
 """A daemon exits at a Raft entry that it cannot decode, and the advice in its error works."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing
@@ -19,7 +17,7 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 UNKNOWN_KIND, _ = UNDECODABLE_COMMANDS[0].values
 
 

@@ -5,12 +5,10 @@ beginning and its end, where the end is the response or the moment at which the 
 command without a response may or may not have taken effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-Outcome = Literal["acknowledged", "superseded", "unordered", "refused", "unknown"]
+type Outcome = Literal["acknowledged", "superseded", "unordered", "refused", "unknown"]
 """How a command ended. "unordered" is a refusal because a leader change left its order open."""
 
 

@@ -1,7 +1,5 @@
 """``--async``, ``await`` and ``forget`` on the command line, against real members."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

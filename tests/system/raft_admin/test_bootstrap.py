@@ -1,7 +1,5 @@
 """Hosts that were set up with the files of ``dnslb cluster new`` bootstrap a cluster together."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 
 
 def has_alert(cluster: Cluster, name: str, kind: str, text: str) -> bool:

@@ -1,7 +1,5 @@
 """Real members are moved, replaced and renewed with the commands of ``dnslb cluster``."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The history checker accepts exactly the histories that some command ordering explains."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations

@@ -1,7 +1,5 @@
 """Commands to real members take effect in order, despite member failures (`drains.md` 5.9)."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time
@@ -22,7 +20,7 @@ from tests.system.raft_admin.command_history import CommandRecord, Outcome, find
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 WWW, SPARE_NAME = "www.example.org", "spare.example.org"
 ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
 SUBJECTS = [*ADDRESSES, WWW]

@@ -1,7 +1,5 @@
 """The documented operator commands, on a cluster of real processes on one host."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable
@@ -14,7 +12,7 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 
 
 @pytest.mark.smoke

@@ -1,7 +1,5 @@
 """Every member of a real cluster gets a new address while all are stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

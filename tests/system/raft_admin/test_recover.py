@@ -3,8 +3,6 @@
 In the latter case the other members keep running. Even with two clusters, the zone has one writer.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Removing a real cluster whose operator has deleted the names first."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

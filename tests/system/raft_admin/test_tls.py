@@ -1,7 +1,5 @@
 """A cluster with the certificates of ``dnslb pki``; both sides report why a peer is refused."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import ssl
@@ -29,7 +27,7 @@ from tests.system.raft.harness import Cluster
 
 pytestmark = pytest.mark.slow
 
-MakeCluster = Callable[..., Cluster]
+type MakeCluster = Callable[..., Cluster]
 DAY_S = 86_400.0
 
 

@@ -1,7 +1,5 @@
 """Runs the reference installation for a limited time. It needs root."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

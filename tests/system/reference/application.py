@@ -1,7 +1,5 @@
 """A slow application behind nginx, with a small pool of workers like PHP-FPM's default."""
 
-from __future__ import annotations
-
 import socketserver
 import threading
 import time

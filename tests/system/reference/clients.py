@@ -1,7 +1,5 @@
 """Clients that resolve a name at the reference installation's resolver, and request its page."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator

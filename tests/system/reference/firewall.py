@@ -1,7 +1,5 @@
 """Bans dnslb's host at the web servers, as fail2ban or a changed firewall does."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ one instance of dnslb or a Raft cluster. Convenient settings hide bugs, so give 
 setting that differs from a default. The TTL is short because each step waits for it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pty

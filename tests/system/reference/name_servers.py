@@ -6,8 +6,6 @@ TTL, so that a changed delegation takes effect during a test. The zones are unsi
 does not validate.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

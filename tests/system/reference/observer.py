@@ -4,8 +4,6 @@ The promise: while a client keeps failing beyond the documented deadline and the
 is HEALTHY, and a person has been notified.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator

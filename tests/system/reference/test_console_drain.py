@@ -1,7 +1,5 @@
 """Clients behind a resolver do not notice a server that stops as soon as the console allows it."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reference installation has the inconveniences that the ordinary days rely on."""
 
-from __future__ import annotations
-
 import dns.message
 import dns.query
 import pytest

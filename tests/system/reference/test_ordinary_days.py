@@ -17,8 +17,6 @@ With an IPv4-only and a dual-stack client behind the resolver, the days require 
   Prometheus, and the receiver agree on what is down and what is open.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

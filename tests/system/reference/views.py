@@ -1,7 +1,5 @@
 """Reads what is down and what is open from each view of the reference installation."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter, defaultdict
@@ -22,7 +20,7 @@ LISTED_NAMES_MAX = 20
 """The status lists no more unhealthy names, so from this number on, their counts are compared."""
 DOWN_EVENT_PREFIXES = ("down", "health check failed", "presumed down")
 SEVERITIES = ("critical", "warning")
-Answer = tuple[str, object]
+type Answer = tuple[str, object]
 """A question, and one view's answer."""
 
 

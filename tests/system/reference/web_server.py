@@ -1,7 +1,5 @@
 """A dual-stack nginx with HTTPS, which serves every name of the reference installation."""
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import ExitStack

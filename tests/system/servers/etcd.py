@@ -4,8 +4,6 @@
 fixture `start_etcd` from here; its tests are skipped if etcd is not on the PATH.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal
@@ -228,7 +226,7 @@ def _b64(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-StartEtcd = Callable[..., Etcd]
+type StartEtcd = Callable[..., Etcd]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """Writes a minimal location database in the MaxMind DB format 2.0, for PowerDNS's GeoIP backend."""
 
-from __future__ import annotations
-
 import struct
 from ipaddress import IPv4Network
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A real Knot DNS on loopback, with one signed zone. Only ``tests/run --long`` installs Knot."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from collections.abc import Callable, Iterator
@@ -70,7 +68,7 @@ zone:
         self._process.wait()
 
 
-StartKnot = Callable[[str, str], Knot]
+type StartKnot = Callable[[str, str], Knot]
 
 
 @pytest.fixture

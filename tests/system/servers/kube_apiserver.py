@@ -6,8 +6,6 @@ controller manager and no kubelet: pods never start, and deleted namespaces are 
 Tests use the `kube_namespace` fixture of `kube_namespace.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

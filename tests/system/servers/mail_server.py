@@ -1,7 +1,5 @@
 """A real Postfix on loopback that demands STARTTLS and a login, which Dovecot checks."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 import os

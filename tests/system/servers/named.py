@@ -7,8 +7,6 @@ BIND, its tests are skipped.
 zones and NOTIFY are off, because no test server may contact another host.
 """
 
-from __future__ import annotations
-
 import base64
 import shutil
 import subprocess
@@ -212,7 +210,7 @@ def to_dnspython_key(key: TsigKey) -> dns.tsig.Key:
     return dns.tsig.Key(key.name, key.secret, key.algorithm)
 
 
-StartNamed = Callable[..., Named]
+type StartNamed = Callable[..., Named]
 
 
 @pytest.fixture

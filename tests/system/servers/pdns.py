@@ -4,8 +4,6 @@ after the other, each with zones of its own.
 A test module imports both fixtures from here; tests/run installs PowerDNS when it sees them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Real servers from Debian on loopback, for the tests of the service checks."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd
@@ -18,7 +16,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.ports import free_port
 
-Command = list[str]
+type Command = list[str]
 
 
 def _write_file(path: Path, *lines: str) -> str:

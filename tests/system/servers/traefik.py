@@ -1,7 +1,5 @@
 """A real Traefik as a cluster's ingress controller and Gateway, with one application behind it."""
 
-from __future__ import annotations
-
 import json
 
 from dnslb.net.tls import TlsFiles

@@ -1,7 +1,5 @@
 """An Unbound that resolves one zone through a server on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Web servers on many addresses of this machine, all in one thread."""
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket

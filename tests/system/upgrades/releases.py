@@ -3,8 +3,6 @@
 They use this environment's dependencies, so the tests need no download.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Agents and daemons of 0.12.0 and of this release refuse each other, and say why."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

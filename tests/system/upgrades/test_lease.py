@@ -1,7 +1,5 @@
 """Replicas that compete for a Lease take over the ConfigMap of every earlier release."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tomllib

@@ -3,8 +3,6 @@
 `tests/generated/test_upgrade.py` measures the pauses, and covers the alerts that take minutes.
 """
 
-from __future__ import annotations
-
 import time
 import urllib.request
 from collections.abc import Callable, Iterator

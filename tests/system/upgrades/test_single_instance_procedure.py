@@ -1,7 +1,5 @@
 """Follows the manual's upgrade and rollback of a single instance, from the real 0.12.0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass

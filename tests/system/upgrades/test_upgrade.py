@@ -4,8 +4,6 @@ They published 192.0.2.2, with 192.0.2.1 drained. In 0.2.0 the name was also pau
 files were in another directory.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

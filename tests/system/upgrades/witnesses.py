@@ -1,7 +1,5 @@
 """What clients and the operator see of an upgrade: the responses of BIND, and the notifications."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the name servers on this machine, and the zones that they serve."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@
 `_NamedConfParser` discards all secrets. As in `named`, keywords and ACL names are case-insensitive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

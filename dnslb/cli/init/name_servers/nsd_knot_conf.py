@@ -1,7 +1,5 @@
 """Parses NSD and Knot configurations, which both consist of clauses with ``key: value`` lines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

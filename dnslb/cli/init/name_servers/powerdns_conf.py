@@ -1,7 +1,5 @@
 """Parses pdns.conf to find PowerDNS's zone files, or its database backend and how to update it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ segments are used, and only if they are plain words. The exceptions are static f
 server-side scripts whose names suggest that they only read.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Judges for ``dnslb init`` whether an HTTP response came from an application. No I/O."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.model.checks.response_origin import origin_of, passed_through_cache

@@ -1,7 +1,5 @@
 """The requests that ``dnslb init`` has chosen to check the application behind a web server."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
@@ -35,10 +33,10 @@ HEALTH_PATHS = (
 )
 API_PREFIX = "/api/"
 API_ROUTES = {"/": "pages", API_PREFIX: "API"}
-Obstacle = Literal[
+type Obstacle = Literal[
     "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
 ]
-LoginSource = Literal["page", "gateway", "unknown"]
+type LoginSource = Literal["page", "gateway", "unknown"]
 """What demands a login: a page of the site, a gateway or the web server, or any of these."""
 
 

@@ -1,7 +1,5 @@
 """Sends the requests of the search for an application, within its limits."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol
@@ -31,8 +29,8 @@ RATE_LIMIT_PAUSE_S = 1.1
 PAUSES_MAX = 8
 _GATEWAY_ERROR_CODES = frozenset({502, 503, 504})
 
-SendError = Literal["timeout", "error"]
-LimiterCallback = Callable[[str, int], None]
+type SendError = Literal["timeout", "error"]
+type LimiterCallback = Callable[[str, int], None]
 _CONDITION_HEADERS = {"If-None-Match": "*"}
 
 

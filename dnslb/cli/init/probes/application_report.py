@@ -1,7 +1,5 @@
 """Explains what the HTTP check that ``dnslb init`` chose is known to reach, and what it misses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from dnslb.advice.response_origin import LOGIN_ADVICE

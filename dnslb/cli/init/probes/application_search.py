@@ -7,8 +7,6 @@ prefix where an application may run. The last resort is a GET request that no ca
 A request is kept only after trying it on every server. The caller does the I/O.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from dataclasses import replace
@@ -102,11 +100,11 @@ SEARCH_TIMEOUT_S = 60.0
 _RESERVED_REQUEST_COUNT = 25
 _IMAGE_SUFFIX = "x.gif"
 """nginx derives the Content-Type of a fixed response from the extension in the URL."""
-_RedirectChain = Sequence[tuple[str, ClientResponse]]
+type _RedirectChain = Sequence[tuple[str, ClientResponse]]
 """The path and the response of each request in a chain of redirects."""
 
 
-_GetAndOptionsChecks = tuple[Exchange | None, Exchange | None]
+type _GetAndOptionsChecks = tuple[Exchange | None, Exchange | None]
 
 
 class _TrialResult(NamedTuple):

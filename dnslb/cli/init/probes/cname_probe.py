@@ -1,7 +1,5 @@
 """Chooses the health check for a name that ``dnslb init`` finds to be a CNAME."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dnslb.advice.response_origin import describe_origin

@@ -6,8 +6,6 @@ The paths are only candidates, which ``dnslb init`` tries on the servers, so par
 and a file that cannot be read is skipped.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """The checks that ``dnslb init`` writes for services, and the responses that select them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ sends a request of a known protocol, sends any line that gets a response, sends 
 connects. The first three also work inside TLS, and pass through a proxy to the service behind it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Probes the servers behind a name once, with the requests that a web client would send."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ A server may host thousands of names, so a sample of them stands for the rest. T
 once the drain has ended (`dnslb.daemon.commands.unchecked`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
@@ -38,12 +36,12 @@ REPORT_WAIT_S = 0.1
 """The time allowed for those results to reach the status, and for other agents to report."""
 SAMPLE_GAP_S = 0.5
 
-CheckMonitors = Callable[[Sequence[Monitor], float], Awaitable[Mapping[Monitor, int]]]
+type CheckMonitors = Callable[[Sequence[Monitor], float], Awaitable[Mapping[Monitor, int]]]
 """Has the agents check monitors, and returns this instance's own votes, if it has any.
 
 The votes rest on checks that started after the given monotonic time.
 """
-FindRejected = Callable[[Iterable[Monitor]], set[Monitor]]
+type FindRejected = Callable[[Iterable[Monitor]], set[Monitor]]
 """Returns the monitors whose 403, 429 or 503 this instance does not count as a failure yet."""
 
 

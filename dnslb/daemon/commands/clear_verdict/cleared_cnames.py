@@ -1,7 +1,5 @@
 """Keeps ``clear --wait`` from passing a release that breaks only the site of a CNAME."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 import trio

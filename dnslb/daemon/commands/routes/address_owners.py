@@ -3,8 +3,6 @@
 The current owners are stored too, because the file may be edited while dnslb is not running.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Mapping

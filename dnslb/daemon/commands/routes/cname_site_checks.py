@@ -5,8 +5,6 @@ one of them passes the check. These results come from the leader alone, so only 
 between servers fails a command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
@@ -20,7 +18,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import is_cname_target
 from dnslb.net.clock import mono_s
 
-RunCheck = Callable[[Monitor, Collection[str]], Awaitable[tuple[bool | None, object]]]
+type RunCheck = Callable[[Monitor, Collection[str]], Awaitable[tuple[bool | None, object]]]
 """Runs one check for the given published names. Its first result is None if it is inconclusive."""
 _ROUND_S = 10.0
 """The time for checking all websites once. A clear may get longer."""
@@ -41,7 +39,7 @@ class Finding(Enum):
     UNCHECKED = auto()
 
 
-Findings = Mapping[CnameSite, Finding]
+type Findings = Mapping[CnameSite, Finding]
 
 
 def list_names(findings: Findings, *wanted: Finding) -> str:

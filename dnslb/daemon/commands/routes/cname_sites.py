@@ -1,7 +1,5 @@
 """Finds the CNAME load balancers whose clients reach a server through another name. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

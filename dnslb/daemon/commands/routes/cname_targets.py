@@ -3,8 +3,6 @@
 A target that dnslb manages needs no lookup, because a drain follows that name's own records.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Set as AbstractSet
 from dataclasses import dataclass, field
@@ -19,7 +17,7 @@ from dnslb.model.views.status import Status
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 
-LookUpTarget = Callable[[str], Awaitable[LookupResult[str]]]
+type LookUpTarget = Callable[[str], Awaitable[LookupResult[str]]]
 """Returns the addresses that clients get for a CNAME target, or raises `LookupFailed`."""
 _PARALLEL_LOOKUPS_MAX = 20
 _ADDRESS_RTYPES = ("A", "AAAA")

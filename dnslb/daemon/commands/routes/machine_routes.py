@@ -3,8 +3,6 @@
 No I/O. `AddressOwners`, `CnameTargets` and `CnameSiteChecks` supply what the status lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
@@ -17,7 +15,7 @@ from dnslb.model.cname import is_cname_target
 from dnslb.model.views.removed_addresses import removed_records
 from dnslb.model.views.status import Status
 
-Routes = frozenset[tuple[str, str]]
+type Routes = frozenset[tuple[str, str]]
 """Pairs of a name and an address or CNAME target."""
 
 

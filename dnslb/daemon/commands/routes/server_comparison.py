@@ -1,7 +1,5 @@
 """Compares a drained or cleared server with the other servers of its names. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from enum import Enum, auto
 

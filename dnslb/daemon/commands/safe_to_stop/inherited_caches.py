@@ -3,8 +3,6 @@
 `dnslb.daemon.coordinators.carried_caches` collects it. No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

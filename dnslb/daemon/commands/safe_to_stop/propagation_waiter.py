@@ -4,8 +4,6 @@
 show what the name servers return now, so they are queried when the TTL starts and when it ends.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -45,7 +43,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.concurrency import gather
 from dnslb.net.watchable import Watchable
 
-QueryNameServers = Callable[[str, RRsetKey], Awaitable[ServedAnswers]]
+type QueryNameServers = Callable[[str, RRsetKey], Awaitable[ServedAnswers]]
 """Queries all name servers of a zone for an RRset."""
 REQUERY_INTERVAL_S = 1.0
 """How often the name servers are queried while one of them contradicts the status."""

@@ -3,8 +3,6 @@
 Such a record has a TTL of its own. That of a CNAME to the pool does not matter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.daemon.commands.routes.affected_records import Record

@@ -4,8 +4,6 @@ The status has wall-clock times. After a forward step they seem older than they 
 counts from one of them would end early.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import NamedTuple

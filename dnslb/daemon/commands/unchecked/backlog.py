@@ -1,7 +1,5 @@
 """The unchecked names of one address: when each counts as checked, and which to request. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,14 +1,12 @@
 """Stores a subset of an address's names in a size that does not grow with their number. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from itertools import pairwise
 
 RANGES_MAX = 24
 """Enough for the gaps that a sample leaves."""
 
-Ranges = tuple[tuple[str, str], ...]
+type Ranges = tuple[tuple[str, str], ...]
 
 
 def to_ranges(selected: Container[str], all_names: Iterable[str]) -> Ranges:

@@ -1,7 +1,5 @@
 """Has the agents check the unchecked names of all addresses, and keeps them in the stored state."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

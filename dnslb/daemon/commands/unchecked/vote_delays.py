@@ -1,7 +1,5 @@
 """How long a failure takes to become a vote, for when no agent reports that a check has passed."""
 
-from __future__ import annotations
-
 import math
 
 from dnslb.model.checks.monitor import Monitor

@@ -1,7 +1,5 @@
 """Builds the alerts about agents: no quorum, not reporting, suspect, or late at startup."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Adapts the alerts about declared names, which concern a team as well as the operator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from dnslb.api.alert_kinds import entry_of

@@ -1,7 +1,5 @@
 """Words the watchdog's alerts. Each quotes the obstacle, as far as dnslb can name one."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

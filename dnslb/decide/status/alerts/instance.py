@@ -1,7 +1,5 @@
 """Builds the alerts about an instance that writes nothing to DNS."""
 
-from __future__ import annotations
-
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.status.explanations import STORE_NEXT_STEP

@@ -1,7 +1,5 @@
 """Chooses the failed check that an alert quotes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.model.checks.check_failure_reason import Reason

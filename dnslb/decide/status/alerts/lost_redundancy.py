@@ -1,7 +1,5 @@
 """Decides whether a name that still works is short of working servers, and how urgent that is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dnslb.api.server_names import group_by_server

@@ -1,7 +1,5 @@
 """Builds the alerts about pauses, and about overrides that expire soon or may be forgotten."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

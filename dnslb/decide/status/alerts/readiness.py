@@ -1,7 +1,5 @@
 """Builds the readiness check's alerts: names that cannot fail over, with cause and fix."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 
 from dnslb.api.alert_key import qualified

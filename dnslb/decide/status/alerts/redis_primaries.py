@@ -1,7 +1,5 @@
 """Words what the alerts say about a name that has more than one Redis primary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from dnslb.api.alert_kinds import Kind

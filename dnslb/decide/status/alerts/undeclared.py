@@ -1,7 +1,5 @@
 """Builds the alert for a released name below the domain of a ``[discover]`` table."""
 
-from __future__ import annotations
-
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.decide.state.undeclared_names import DeletionStage, DeletionState

@@ -1,7 +1,5 @@
 """Names what keeps failed addresses in DNS, whichever addresses dnslb has selected."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Mapping, Set as AbstractSet
 from dataclasses import dataclass
 from functools import cached_property

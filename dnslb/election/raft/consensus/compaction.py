@@ -1,7 +1,5 @@
 """Decides when the log has grown enough, and replaces its applied entries with a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Holds the settings and the state that all parts of a `core.RaftMember` share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol

@@ -5,8 +5,6 @@ pre-votes if it recently heard from a leader. A member campaigns early when its 
 leader closes. None of this shortens a lease that a member has acknowledged (`leadership.md` 1.6).
 """
 
-from __future__ import annotations
-
 import math
 import random
 

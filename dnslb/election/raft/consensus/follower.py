@@ -3,8 +3,6 @@
 `replication` is the sending side.
 """
 
-from __future__ import annotations
-
 import zlib
 
 from dnslb.election.raft.consensus.context import MemberContext

@@ -4,8 +4,6 @@ All times are passed in as seconds on this member's own boot clock. Only duratio
 members (`leadership.md` 1.1 to 1.6). `LeaseState` has the theory of operation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, fields

@@ -3,8 +3,6 @@
 `RaftLog` keeps them in memory and writes changes to a `RaftStorage`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +19,7 @@ _MEMBER_ID_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,128}")
 _HEX_ID_PATTERN = re.compile(r"[0-9a-f]{1,64}")
 ADDRESS_LENGTH_MAX = 300
 
-Suffrage = Literal["voter", "nonvoter"]
+type Suffrage = Literal["voter", "nonvoter"]
 
 
 @dataclass(frozen=True, slots=True, order=True)

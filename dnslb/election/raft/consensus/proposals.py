@@ -1,7 +1,5 @@
 """Appends proposed commands to the log, applies committed ones, and reports each result once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal

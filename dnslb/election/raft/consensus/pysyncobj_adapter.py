@@ -5,8 +5,6 @@ parts are either replaced through `EngineHooks` or never reached. `docs/internal
 names the tests that list the defects and workarounds.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

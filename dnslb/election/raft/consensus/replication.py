@@ -3,8 +3,6 @@
 `follower` is the receiving side.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Transfers the leadership to another voter (`leadership.md` 1.5)."""
 
-from __future__ import annotations
-
 from dnslb.election.raft.consensus.context import MemberContext
 from dnslb.election.raft.consensus.messages import TimeoutNow
 from dnslb.errors import CommandRefused

@@ -5,8 +5,6 @@ peers, including the removed one. A removed member that connects later finds out
 is rejected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dnslb.api.codec import to_time

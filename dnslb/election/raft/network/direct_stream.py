@@ -4,8 +4,6 @@
 member, whose heartbeats are small and never block, that costs more than the system calls.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

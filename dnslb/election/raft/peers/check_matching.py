@@ -8,8 +8,6 @@ Once a member has run its own checks, its report is a full round for the startup
 4.1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 

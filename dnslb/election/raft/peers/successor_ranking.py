@@ -1,7 +1,5 @@
 """Ranks the voters as successors of this leader, for every kind of leadership transfer."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from dnslb.api.alert_kinds import Kind

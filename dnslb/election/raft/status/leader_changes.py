@@ -1,7 +1,5 @@
 """Logs changes of the leader, and remembers when they happened."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dnslb.election.interfaces import EventRecorder

@@ -1,7 +1,5 @@
 """Builds the member list, with each member's dnslb version and configuration digest."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 

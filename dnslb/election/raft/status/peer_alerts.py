@@ -2,8 +2,6 @@
 differently, and the loss of failure tolerance that may result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 

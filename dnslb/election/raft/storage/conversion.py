@@ -4,8 +4,6 @@ Members of earlier releases could have different rows in some tables. The first 
 release therefore commits its own conversion before any other change (`leadership.md` 5.10).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -24,7 +22,7 @@ log = logging.getLogger(__name__)
 ROLLBACK_SNAPSHOT_NAME = f"{ROLLBACK_NAME}.snapshot"
 _RETRY_S = 5.0
 
-Commit = Callable[[tuple[ReplicatedChange, ...]], Awaitable[object]]
+type Commit = Callable[[tuple[ReplicatedChange, ...]], Awaitable[object]]
 
 
 class StateConverter:

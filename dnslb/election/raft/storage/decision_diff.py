@@ -5,8 +5,6 @@ little of it. Ages are stored relative to a fixed point in time, the *anchor*, s
 of time alone is not a change. Events after the anchor have negative ages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
@@ -44,7 +42,7 @@ The counts of all load balancers without a recent withdrawal are added up and st
 key.
 """
 _SAMPLE_SIZE = 200
-_FlapRow = tuple[int, float | None, float, int]
+type _FlapRow = tuple[int, float | None, float, int]
 
 
 class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -3,8 +3,6 @@
 `dnslb.election.state_directory_monitor` detects the loss.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -4,8 +4,6 @@ They belong either to this machine's member under an earlier name, or to other m
 this machine.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

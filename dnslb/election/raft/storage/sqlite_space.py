@@ -5,8 +5,6 @@ file. SQLite shrinks neither while it is open. It reuses the WAL after each chec
 pages from the database's free list before it extends the file.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import sqlite3

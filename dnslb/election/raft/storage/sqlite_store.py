@@ -5,8 +5,6 @@ one transaction (`docs/internals/decisions.md`). Corruption raises an error with
 is never read as an empty store.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Detects Azure's alias records, and keeps the class from needing more than DNS permissions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dnslb.providers.octodns.adapters.common.adapter import Adapter

@@ -1,7 +1,5 @@
 """Updates bunny.net's records in place, and detects those that are more than plain DNS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dnslb.providers.octodns.adapters.common.in_place import InPlaceAdapter, RecordFields

@@ -5,8 +5,6 @@ records with PUT (which resets all omitted fields), and creates new RRsets unpro
 still decides which records to create, update and delete; the adapter corrects each request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
@@ -22,7 +20,7 @@ AUTO_TTL_S = 300
 """Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""
 _ATTRIBUTE_FIELDS = ("comment", "tags", "settings")
 
-ApiRecord = dict[str, Any]
+type ApiRecord = dict[str, Any]
 
 
 class CloudflareAdapter(Adapter):

@@ -1,7 +1,5 @@
 """Respects the minimum TTL of a deSEC domain, which also applies to the ownership marker."""
 
-from __future__ import annotations
-
 from dnslb.providers.octodns.adapters.common.adapter import Adapter
 
 

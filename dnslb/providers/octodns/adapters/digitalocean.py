@@ -1,7 +1,5 @@
 """Updates DigitalOcean's records in place, and lists them in fewer calls."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Updates DNSimple's records in place, and detects its regional, URL and POOL records."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replaces an RRset at Gandi in one call, and rejects an incomplete listing."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Detects Gcore's dynamic RRsets and disabled records, and finds the minimum TTL of the plan."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ The class would take whichever zone is listed last, and fail on any record that 
 invalid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Makes the octoDNS class for Hetzner's Cloud API report read errors and keep record comments."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Detects NS1's linked records and filter chains, without the class's extra call for each."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

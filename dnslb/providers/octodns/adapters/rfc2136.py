@@ -1,7 +1,5 @@
 """Keeps the octoDNS class for dynamic updates from writing CNAME records."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any

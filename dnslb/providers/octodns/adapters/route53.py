@@ -1,7 +1,5 @@
 """Detects Route 53 routing policies, and stops octoDNS from touching Route 53 health checks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any

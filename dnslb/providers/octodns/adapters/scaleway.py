@@ -1,7 +1,5 @@
 """Lists all of a Scaleway zone, of which the class reads only the first 1,000 records."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any
 

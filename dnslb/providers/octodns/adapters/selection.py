@@ -1,7 +1,5 @@
 """Chooses the adapter and the default settings for an octoDNS provider class."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from typing import Any, NamedTuple

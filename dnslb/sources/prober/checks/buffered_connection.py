@@ -1,7 +1,5 @@
 """A buffered TCP connection for checks that exchange a few short messages with a server."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

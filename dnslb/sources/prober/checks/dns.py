@@ -9,8 +9,6 @@ name is below ``localhost`` (RFC 6761 6.3) and recursion is not requested, so re
 it up nor log it. (The class CHAOS would not do: BIND limits its rate.)
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 

@@ -4,8 +4,6 @@ The command's environment contains none of the daemon's secrets. For the exit co
 plugins, see https://nagios-plugins.org/doc/guidelines.html.
 """
 
-from __future__ import annotations
-
 import os
 
 from dnslb.model.checks.check_failure_reason import Reason

@@ -3,8 +3,6 @@
 The kernel fills in the identifier and the checksum, and delivers only the replies to this socket.
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 

@@ -8,8 +8,6 @@ Any reply in that protocol counts at once. Each check lists the errors that mean
 which fail it, and those that only refuse the login. Other errors pass with a notice.
 """
 
-from __future__ import annotations
-
 import math
 import socket
 from collections.abc import Awaitable, Callable, Collection, Container
@@ -89,7 +87,7 @@ class Session(UpgradableConnection):
         self.cancel_scope.deadline = self.soft_deadline_mono
 
 
-Exchange = Callable[[Session], Awaitable[Reply]]
+type Exchange = Callable[[Session], Awaitable[Reply]]
 """Talks to a server. Raises `CheckFailed` if the server does not reply in the protocol."""
 
 

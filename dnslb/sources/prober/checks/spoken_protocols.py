@@ -5,8 +5,6 @@ cannot tell a lost record from one that never existed. Both fail only if this se
 server of one of its names, has replied before.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from pathlib import Path
@@ -26,7 +24,7 @@ _SAVE_DELAY_S = 0.2
 _PEER_WAIT_S = 0.5
 """How long the first check of a server waits for the first checks of its names' other servers."""
 
-ServerKey = tuple[str, int, str | None]
+type ServerKey = tuple[str, int, str | None]
 """A server's address, port and `Monitor.exchange`. For all servers of a name: that name, and 0."""
 
 log = logging.getLogger(__name__)

@@ -6,8 +6,6 @@ Connecting has three steps (`start_connect`, wait until writable, `finish_connec
 either end.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Runs ``send`` and ``expect-text``, and the ``tcp`` check that has those or ``proxy-protocol``."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

@@ -4,8 +4,6 @@ A proxy that terminates TLS does that by itself. ``send`` and ``expect-text``, w
 reach the service behind it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Awaitable, Callable

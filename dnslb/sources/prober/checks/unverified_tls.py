@@ -1,7 +1,5 @@
 """TLS for service checks, which send no secret and so need not verify the server."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The regular check times (slots) of a monitor, and how those of all monitors are spread out."""
 
-from __future__ import annotations
-
 import math
 
 from dnslb.model.balancers.monitor_list import MonitorList

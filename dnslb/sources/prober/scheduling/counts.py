@@ -1,7 +1,5 @@
 """The prober's counters, and the warning that its checks are falling behind."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 LATENESS_PERIOD_S = 30.0

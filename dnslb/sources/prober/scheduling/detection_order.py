@@ -1,7 +1,5 @@
 """Decides when detection needs its http checks."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple

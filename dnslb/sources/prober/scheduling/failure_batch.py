@@ -10,8 +10,6 @@ A presumed failure is never held. Its reason alone makes it a down vote for the 
 report, so the vote would seem to recover when a failed check replaces that reason.
 """
 
-from __future__ import annotations
-
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.scheduling.probe import NEVER

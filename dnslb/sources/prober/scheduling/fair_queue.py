@@ -1,7 +1,5 @@
 """The order in which waiting checks start."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from dnslb.model.checks.monitor import HostPort

@@ -1,7 +1,5 @@
 """The results of a monitor's latest scheduled checks, which show a server that only half works."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dnslb.model.views.recurrence import RecentChecks

@@ -1,7 +1,5 @@
 """Limits on how often something may happen, and on how many checks may run at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

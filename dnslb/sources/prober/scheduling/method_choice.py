@@ -4,8 +4,6 @@
 response behind an accepted redirect does. Their trials share one limit on refusals.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 from dnslb.model.balancers.auto_checks import detection_result, is_application_failure

@@ -5,8 +5,6 @@ a page although it accepts less, or with a trusted certificate although it toler
 `dnslb.decide.stronger_checks`. Most passes need no notice, which keeps the reports small.
 """
 
-from __future__ import annotations
-
 from dnslb.model.balancers.auto_checks import (
     HTTP_FORBIDDEN,
     HTTP_TOO_MANY_REQUESTS,

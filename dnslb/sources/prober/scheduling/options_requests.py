@@ -18,8 +18,6 @@ A failure outlasts the website's check, which detection may replace with one on 
 ``dnslbctl learn`` ends it only if the website fails on all of its servers.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
@@ -37,8 +35,8 @@ TRIAL_RETRY_S = 3600.0
 _ANSWERED_RANGES = (200, 299, 400, 428, 430, 499, 501, 501)
 """A refusal must not fail the request, or a retry would provoke another; see `RETRY_RESULT`."""
 
-Method = Literal["GET", "OPTIONS"]
-Answer = Literal["pass", "failure", "refusal", "unclear"]
+type Method = Literal["GET", "OPTIONS"]
+type Answer = Literal["pass", "failure", "refusal", "unclear"]
 
 
 def may_use_options(monitor: Monitor) -> bool:

@@ -3,8 +3,6 @@
 A check with a `Website` then waits for a turn from its `Address`. All others share one limit.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Follows the website checks in flight to one server, so that extra ones cannot overload it."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from dnslb.sources.prober.scheduling.probe import HUNG_AFTER_S, IN_FLIGHT, NEVER, SLOW_FACTOR, Probe

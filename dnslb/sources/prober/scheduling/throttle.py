@@ -29,8 +29,6 @@ to wait. A shared server's port check bypasses the throttle, and so do the first
 a round waits for.
 """
 
-from __future__ import annotations
-
 from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.scheduling.fair_queue import FairQueue
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe

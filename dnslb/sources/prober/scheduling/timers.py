@@ -1,7 +1,5 @@
 """The probes' timers."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import deque

@@ -1,7 +1,5 @@
 """Charges the requests of a website check to its `RequestBudget`, and sets rejections aside."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from http import HTTPStatus
 

@@ -20,8 +20,6 @@ repeated. If the website then gives another response, that confirms a limiter.
   that status.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

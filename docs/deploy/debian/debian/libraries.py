@@ -6,8 +6,6 @@ DNSLB becomes a virtual environment, so that `sys.executable` finds the dependen
 processes too. KUBERNETES receives the dependencies of the Kubernetes election.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -3,8 +3,6 @@
 manual.py DIRECTORY
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Iterator

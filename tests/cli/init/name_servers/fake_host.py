@@ -1,7 +1,5 @@
 """Configuration files and /proc entries of a host that runs a name server."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -10,7 +8,7 @@ import pytest
 
 SECRET = "bm9ib2R5IG1heSBzZWUgdGhpcw=="
 KEY_STATEMENT = f'key "dnslb-key." {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n'
-WriteFile = Callable[..., Path]
+type WriteFile = Callable[..., Path]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """``dnslb init`` reads name server configurations that are malformed, oddly saved or chrooted."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """``dnslb init`` names the provider and the flags that suit a local PowerDNS with a database."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``dnslb init`` finds the zones of the name servers on this machine, with their files and keys."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the search for an application check, and renders its findings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Where ``dnslb init`` looks for an application: a site's references and local configurations."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``dnslb init`` searches for a check that reaches the application behind a real nginx."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Iterator

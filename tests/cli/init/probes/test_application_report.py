@@ -1,7 +1,5 @@
 """What ``dnslb init`` reports about the check that it chose for a website."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

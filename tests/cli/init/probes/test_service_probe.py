@@ -1,7 +1,5 @@
 """``dnslb init`` chooses a service's check from its port and its responses."""
 
-from __future__ import annotations
-
 import tomllib
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer

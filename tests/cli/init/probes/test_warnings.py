@@ -1,7 +1,5 @@
 """Behind a real nginx, ``dnslb init`` warns exactly if its check misses a stopped application."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

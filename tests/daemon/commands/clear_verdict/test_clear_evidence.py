@@ -1,7 +1,5 @@
 """``clear`` checks a sample of a server's names first, with the real prober in simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """``clear --wait`` lets a harmless deploy continue, and stops one that breaks a site."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

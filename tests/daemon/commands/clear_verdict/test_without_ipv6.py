@@ -1,7 +1,5 @@
 """A deploy judges an IPv6 address that cannot be checked by its server's IPv4 address."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

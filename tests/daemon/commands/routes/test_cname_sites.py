@@ -3,8 +3,6 @@
 The rig's agent does not check by itself, as with a very long interval.
 """
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

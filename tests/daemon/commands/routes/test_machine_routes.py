@@ -1,7 +1,5 @@
 """A drain waits for every record that leads to the machine, and is judged again at its end."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

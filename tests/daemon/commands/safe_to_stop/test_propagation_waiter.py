@@ -3,8 +3,6 @@
 The advice on when to stop a drained server makes the same calculation.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A replica's own cache delays the time from which a withdrawn address is safely gone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

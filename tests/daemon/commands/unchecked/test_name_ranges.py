@@ -1,7 +1,5 @@
 """The stored ranges cover every unchecked name, and stay small."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

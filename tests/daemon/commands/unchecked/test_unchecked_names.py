@@ -1,7 +1,5 @@
 """The names that a clear leaves unchecked are checked later, and the next drain waits for them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Causes outages in a simulated controller, and reads their alerts."""
 
-from __future__ import annotations
-
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings

@@ -1,7 +1,5 @@
 """A name that is left with one server, or has lost most, raises a warning by default."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

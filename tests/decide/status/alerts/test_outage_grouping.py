@@ -1,7 +1,5 @@
 """Endpoints that fail together are reported as one outage, in one alert."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """An outage's alert says which names are down, on which servers, why, and what to do."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.api.text import first_sentence

@@ -1,7 +1,5 @@
 """No alert claims that DNS has an address which a write without a response may have removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.decide.controller_sim import ControllerSim

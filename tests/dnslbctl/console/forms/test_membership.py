@@ -1,7 +1,5 @@
 """Membership and Raft commands in the console, against a strict fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

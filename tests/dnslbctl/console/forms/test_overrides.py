@@ -1,7 +1,5 @@
 """Each override form when it is submitted, cancelled, refused, fails or is interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Panes are sized by their content, and long messages are wrapped instead of cut."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A command on several rows applies to exactly the rows that the operator saw selected."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

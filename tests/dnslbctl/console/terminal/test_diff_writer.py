@@ -1,7 +1,5 @@
 """Sending only what differs leaves the same screen as sending everything."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

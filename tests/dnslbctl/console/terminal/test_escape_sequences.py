@@ -1,7 +1,5 @@
 """An arrow key whose bytes come late is still one key, and esc still works."""
 
-from __future__ import annotations
-
 import pytest
 from textual.events import Key
 from textual.message import Message

@@ -1,7 +1,5 @@
 """The console restores the terminal, however it exits."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -2,8 +2,6 @@
 `dnslbctl.console.terminal.toast_race_workaround` avoids.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console

@@ -1,7 +1,5 @@
 """Reads the console's row lists, and changes the data that they show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dnslb.model.views.status import LoadBalancerView

@@ -1,7 +1,5 @@
 """A command is never sent for a row that moved under the cursor without a key press."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The row list: a cursor that follows its row, the mouse, filtering, folding and the palette."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 They are not options of the product: each overrides one method of the test's model.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec.structs import replace

@@ -1,13 +1,11 @@
 """The member and message types of `lease_model`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dnslb.election.raft.consensus.lease import LeaseState
 
-Config = frozenset[str]
+type Config = frozenset[str]
 
 
 class LeaseOverlapError(AssertionError):

@@ -10,8 +10,6 @@ are already a violation. Each rule that can be removed is a separate method, whi
 overrides (`lease_ablations`).
 """
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -8,8 +8,6 @@ States are values. Anything that can no longer matter is pruned, so that states 
 compare equal.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

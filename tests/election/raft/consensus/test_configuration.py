@@ -1,7 +1,5 @@
 """Which membership configurations are valid, and which change may follow which."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The Raft member as a whole: its lease, votes, leadership transfer and status."""
 
-from __future__ import annotations
-
 import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings

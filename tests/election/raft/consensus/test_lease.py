@@ -1,7 +1,5 @@
 """The lease rules of `leadership.md`, step by step. Each test's docstring names its rule."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

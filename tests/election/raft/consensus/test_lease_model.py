@@ -3,8 +3,6 @@
 A failure prints its seed and its events; `run_simulation(Model, seed, nodes)` repeats it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.election.raft.consensus import lease_ablations as ablations

@@ -1,7 +1,5 @@
 """No short history of three voters has two writers, unless one of the lease rules is removed."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """The Raft log: what it passes to the store, and which modifications it refuses."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -4,8 +4,6 @@ The tests of the unmodified library show that its defects are real. If one of th
 newer pysyncobj, that release has fixed the defect.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import Any

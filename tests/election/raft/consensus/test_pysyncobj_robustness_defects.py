@@ -19,8 +19,6 @@ original failure, and its docstring gives the defect's number.
     completes exactly once; followers reject commands.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -25,8 +25,6 @@ entry, so only unit tests do.
    the longest election timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

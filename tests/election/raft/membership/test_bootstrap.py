@@ -1,7 +1,5 @@
 """Bootstrapping a cluster with known members, and the effect of losing directories later."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import AsyncIterator
@@ -20,7 +18,7 @@ from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 pytestmark = pytest.mark.slow
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 WAITING_ALERT_KIND = "raft-waiting"
 
 

@@ -1,7 +1,5 @@
 """The twenty admin commands on in-memory clusters: staging, and refusals with quorum figures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -16,7 +14,7 @@ from dnslb.model.views.status import StatusAlert
 from tests.election.raft.commands import expect_command_refused, log_index_of, suffrage_by_member
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 # ------------------------------------------------------------------------------------------ coming

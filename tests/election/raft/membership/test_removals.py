@@ -1,7 +1,5 @@
 """What is reported by and about members that were removed or lost their directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -15,7 +13,7 @@ from tests.election.raft.daemons import raft_cluster
 
 pytestmark = pytest.mark.slow
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 @pytest.mark.parametrize("is_restarted", [True, False])

@@ -1,7 +1,5 @@
 """A failed add_voter or leadership transfer is rolled back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -17,7 +15,7 @@ from tests.election.raft.commands import expect_command_refused, suffrage_by_mem
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.state_changes import set_pause
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 def prevent_catch_up(daemon: RaftDaemon, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,5 @@
 """If a member's directory is cloned, its peers accept only one of the processes."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 
@@ -19,7 +17,7 @@ from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 pytestmark = pytest.mark.slow
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 CLONE_ALERT_KEY = "raft-copy", "b"
 
 

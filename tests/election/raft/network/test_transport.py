@@ -1,7 +1,5 @@
 """Streams between members, on a mock clock: handshake, one stream per peer, limits and closing."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Matching the checks of members whose configurations differ."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

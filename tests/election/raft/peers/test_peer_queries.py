@@ -1,7 +1,5 @@
 """The status information that members request from each other for display."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Relaying health reports between members: ages, differing lists, limits and loop prevention."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 
@@ -31,7 +29,7 @@ from tests.election.raft.daemons import raft_cluster
 from tests.fake_clock import FakeClock
 from tests.reasons import decode_reasons, reason_texts
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 MONITOR_1, MONITOR_2, MONITOR_3 = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3))
 MONITORS = MonitorList((MONITOR_1, MONITOR_2), (0, 1))
 

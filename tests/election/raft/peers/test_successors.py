@@ -1,7 +1,5 @@
 """A leadership transfer prefers a member that can write, and raises no alert."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -13,7 +11,7 @@ from dnslb.model.state.stored_state import replace_fields
 from dnslb.model.views.status import Severity
 from tests.election.raft.daemons import raft_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 @pytest.mark.slow

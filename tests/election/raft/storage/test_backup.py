@@ -1,7 +1,5 @@
 """A backup snapshot is never empty, and is marked if it may be stale."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

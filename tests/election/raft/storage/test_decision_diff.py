@@ -1,7 +1,5 @@
 """Decisions are logged as small diffs, which give the same state and are safe after each step."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A `DecisionStep` carries changes that leave the rest of their row as it is."""
 
-from __future__ import annotations
-
 from dnslb.election.raft.storage.command_codec import COMMAND_VERSION, encode_cmd
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder

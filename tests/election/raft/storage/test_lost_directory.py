@@ -1,7 +1,5 @@
 """A member whose directory is lost while it runs stays the same member (`leadership.md` 3.12)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Recovery creates a new cluster from a survivor, and the old cluster cannot be mistaken for it."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path
@@ -35,7 +33,7 @@ from tests.election.raft.member_harness import RecordingStateMachine, make_raft_
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import SimulatedHost, node_cluster
 
-Clock = trio.testing.MockClock
+type Clock = trio.testing.MockClock
 
 
 def recover_from_survivor(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> None:

@@ -1,7 +1,5 @@
 """After space was allocated, a failover and its snapshot enlarge none of the database's files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The SQLite store under kill -9, a full disk, a torn or corrupt file, and a double start."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """An entry that cannot be decoded stops a running member, and a refused command does not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Not a test. ``python -m tests.election.raft.storage.writer_process DIRECTORY [BY
 ``BYTES_MAX`` is the size at which the system refuses to let a file grow, as a full disk does.
 """
 
-from __future__ import annotations
-
 import resource
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Health checks of CNAME targets, resolved at a real `named` and sent to loopback servers."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

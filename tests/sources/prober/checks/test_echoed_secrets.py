@@ -1,7 +1,5 @@
 """A check's result has none of its secrets, even if the command or the server repeats them."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

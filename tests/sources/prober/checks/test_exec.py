@@ -1,7 +1,5 @@
 """The ``exec`` check: ordinary commands and Nagios plugins."""
 
-from __future__ import annotations
-
 import stat
 from dataclasses import replace
 from pathlib import Path

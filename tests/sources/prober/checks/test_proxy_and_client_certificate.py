@@ -1,7 +1,5 @@
 """Checks with ``proxy-protocol`` or ``client-crt``, against a real nginx and a TLS server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

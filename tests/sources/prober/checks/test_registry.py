@@ -1,7 +1,5 @@
 """A check type's entry in the registry alone decides how its endpoints are checked."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The tcp check on real sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import resource

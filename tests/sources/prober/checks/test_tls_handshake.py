@@ -1,7 +1,5 @@
 """What checks offer in a TLS handshake, and how a ``tls`` check ends its session."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -6,8 +6,6 @@ patches individual methods of one instance. It relies on the internals of the ve
 `write_behaviour.KNOWN_WRITE_BEHAVIOURS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, ClassVar
@@ -22,7 +20,7 @@ from dnslb.providers.octodns.installation import install_command
 from dnslb.providers.octodns.worker_protocol import ZoneHints
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
-ApiAttributes = Mapping[str, Any]
+type ApiAttributes = Mapping[str, Any]
 """The API fields of one record that are not visible in DNS, such as its comment."""
 _PERMANENT_STATUSES = DENIED_STATUSES | {400, 422}
 """The HTTP statuses after which a retry cannot succeed."""

@@ -1,7 +1,5 @@
 """Updates an RRset record by record, for classes that would delete it and then create it again."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any, ClassVar, NamedTuple
 

@@ -1,14 +1,12 @@
 """Reads every page of a listing, and rejects one that may have skipped an item."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Hashable
 from typing import Any, NamedTuple
 
 from dnslb.errors import ProviderTemporary
 
-ApiObject = dict[str, Any]
+type ApiObject = dict[str, Any]
 
 
 class Page(NamedTuple):

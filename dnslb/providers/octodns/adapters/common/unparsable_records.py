@@ -3,11 +3,12 @@
 By convention, a class converts each RRset in a method named ``_data_for_TYPE``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+
+lazy from octodns.record import Record
+lazy from octodns.zone import Zone
 
 from dnslb.model.cname import ADDRESS_RTYPES
 
@@ -24,9 +25,6 @@ def tolerate_unparsable_records(provider: Any) -> None:
 
 
 def _convert_leniently(convert: Callable[..., Any], rtype: str, *args: Any, **options: Any) -> Any:
-    from octodns.record import Record  # noqa: PLC0415 - lazy: it may not be installed
-    from octodns.zone import Zone  # noqa: PLC0415
-
     try:
         data = convert(*args, **options)
         if rtype not in ADDRESS_RTYPES:

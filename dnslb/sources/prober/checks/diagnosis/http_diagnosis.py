@@ -5,8 +5,6 @@ header. A setting is suggested only after a trial request has succeeded with it.
 per failure, in the background.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Finds out whether an HTTP check fails because the server expects HTTP/2 or a PROXY header."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 

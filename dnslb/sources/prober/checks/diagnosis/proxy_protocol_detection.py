@@ -1,7 +1,5 @@
 """Finds out whether a web server that hangs up on checks expects the PROXY protocol."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import ssl

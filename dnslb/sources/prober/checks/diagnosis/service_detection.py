@@ -1,7 +1,5 @@
 """One-off conversations with a server, by which ``dnslb init`` and ``dnslb check`` recognize it."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The ``ftp`` check, which waits for the greeting (RFC 959, 4.2 and 5.4) and quits."""
 
-from __future__ import annotations
-
 import re
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected

@@ -1,7 +1,5 @@
 """The ``ldap`` check, which sends an anonymous bind (RFC 4511, 4.2) and unbinds."""
 
-from __future__ import annotations
-
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.service_base import Reply, tolerated_error
 from dnslb.sources.prober.result import failed

@@ -1,7 +1,5 @@
 """The ``mqtt`` check, which sends an anonymous CONNECT (MQTT 3.1.1) and disconnects."""
 
-from __future__ import annotations
-
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.service_base import Reply, tolerated_error
 from dnslb.sources.prober.result import failed

@@ -12,8 +12,6 @@ handshake, and only a successful login resets that count. So this check never ab
   backlog of a hung server, and all be counted when it resumes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import select

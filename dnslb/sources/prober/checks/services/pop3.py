@@ -1,7 +1,5 @@
 """The ``pop3`` check, which waits for the greeting (RFC 1939, 4) and quits."""
 
-from __future__ import annotations
-
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.service_base import Reply
 from dnslb.sources.prober.result import failed

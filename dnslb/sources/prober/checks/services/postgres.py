@@ -1,7 +1,5 @@
 """The ``postgres`` check, which starts a session but sends no password, like ``pg_isready``."""
 
-from __future__ import annotations
-
 import re
 import struct
 

@@ -1,7 +1,5 @@
 """The ``redis`` check, which logs in if it can, sends PING, and may query the replication role."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

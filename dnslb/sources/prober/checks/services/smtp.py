@@ -5,8 +5,6 @@ recipient, and so sends no mail. After the greeting, only 421, 452 and a failure
 STARTTLS fail it, because a server may delay or reject an unknown client on purpose.
 """
 
-from __future__ import annotations
-
 import re
 
 from dnslb.sources.prober.checks.buffered_connection import unexpected

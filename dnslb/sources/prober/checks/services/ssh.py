@@ -1,7 +1,5 @@
 """The ``ssh`` check, which exchanges identification strings (RFC 4253, 4.2)."""
 
-from __future__ import annotations
-
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.service_base import Reply
 

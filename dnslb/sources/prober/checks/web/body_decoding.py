@@ -1,7 +1,5 @@
 """Decodes the compression and character set of a response body. No I/O."""
 
-from __future__ import annotations
-
 import re
 import zlib
 

@@ -3,8 +3,6 @@
 Python can have OpenSSL compare only the name that it also sends as SNI.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,12 +1,10 @@
 """What a running check needs from the prober: pacing, connections and CPU time."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-Pace = Callable[[], Awaitable[None]]
+type Pace = Callable[[], Awaitable[None]]
 """Waits until the server may get another request that is not part of a scheduled check."""
 
 

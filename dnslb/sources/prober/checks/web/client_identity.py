@@ -4,8 +4,6 @@ Many servers send no TLS alert when they reject a client certificate, so that lo
 TLS proxy without a backend. A fault of our own certificate must not withdraw a server.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The check results for errors on an established connection, with or without TLS."""
 
-from __future__ import annotations
-
 import errno
 import ssl
 from collections.abc import Mapping

@@ -8,8 +8,6 @@ every check starts as a new client.
 then fail on all its servers with a redirect loop.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import NamedTuple

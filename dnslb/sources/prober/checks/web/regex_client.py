@@ -3,8 +3,6 @@
 Python's ``re`` can run practically forever, and only killing its process stops it.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

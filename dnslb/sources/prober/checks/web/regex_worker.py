@@ -4,8 +4,6 @@ The kernel kills it if one search uses more than `CPU_S_MAX` seconds of CPU. It 
 so that it starts quickly.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 import struct

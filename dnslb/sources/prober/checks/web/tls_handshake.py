@@ -1,7 +1,5 @@
 """The TLS handshake of a check, and the verification of the server's certificate."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from typing import Any

@@ -1,7 +1,5 @@
 """The TLS contexts of checks, with their CAs and client certificates."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Container
 from functools import partial

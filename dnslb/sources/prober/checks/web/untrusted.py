@@ -1,7 +1,5 @@
 """Describes a rejected certificate for a check that may pass without verifying it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

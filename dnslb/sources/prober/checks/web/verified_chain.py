@@ -1,7 +1,5 @@
 """Reads the validity periods of the certificates with which a server was verified."""
 
-from __future__ import annotations
-
 import ssl
 from functools import lru_cache
 from typing import Any

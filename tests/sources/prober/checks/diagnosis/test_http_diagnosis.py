@@ -1,7 +1,5 @@
 """The advice for an unexpected HTTP response. Each test also follows the advice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A failed HTTP check names HTTP/2 as its cause only if the server speaks nothing else."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trustme

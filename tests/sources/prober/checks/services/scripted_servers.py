@@ -1,7 +1,5 @@
 """Servers that replay recorded exchanges of the service protocols."""
 
-from __future__ import annotations
-
 import trio
 
 from dnslb.model.checks.service_protocols import Service

@@ -1,7 +1,5 @@
 """A proper reply from one server of a name raises the bar for the name's other servers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

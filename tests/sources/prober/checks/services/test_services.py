@@ -4,8 +4,6 @@
 runs the servers themselves. The error responses follow each protocol's specification.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The ``smtp`` check: delayed greetings, and servers that greet but accept no mail."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """What an agent remembers across restarts about the protocols that servers have spoken."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The checks of ``imaps://`` and the other schemes that start with a TLS handshake."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from contextlib import suppress

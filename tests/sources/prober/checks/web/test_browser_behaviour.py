@@ -1,7 +1,5 @@
 """HTTP checks treat cookies, compression and character sets as a browser does."""
 
-from __future__ import annotations
-
 import gzip
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The http check against valid, invalid, fragmented, oversized and missing responses."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -1,7 +1,5 @@
 """Which certificates the https check trusts, and how it reports the others."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

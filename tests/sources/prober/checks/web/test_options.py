@@ -1,7 +1,5 @@
 """What http checks send, and what they expect of the body, the certificate and its name."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

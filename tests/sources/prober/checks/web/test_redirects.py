@@ -1,7 +1,5 @@
 """An http check follows a redirect only to the same site, on the endpoint's own address."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path

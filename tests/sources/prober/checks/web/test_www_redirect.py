@@ -1,7 +1,5 @@
 """A check follows a redirect to ``www`` on its server; detection keeps that if it is served."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 
