@@ -13,13 +13,13 @@ from dnslb.api.server_names import (
 )
 from dnslb.api.text import join_limited, plural
 from dnslb.model.views.ipv4_loss import describe_ipv4_effect
-from dnslb.model.views.status import LoadBalancerView, Status, StatusAlert
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView, StatusAlert
 from dnslb.model.votes.health import DOWN
 
 _SHOWN_MAX = 3
 
 
-def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages.Impact:
+def client_impact(status: ControllerStatus, failed_in_dns: messages.DeadInDns) -> messages.Impact:
     """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns."""
     if any(awaits_upgrade(alert.kind, alert.severity) for alert in status.attention):
         sentence = "not known to this member until the upgrade is complete"
@@ -43,12 +43,12 @@ def _names_with_verb(names: Sequence[str], verb: str, plural_form: str) -> str:
     return f"{join_limited(sorted(names), _SHOWN_MAX)} {verb if len(names) == 1 else plural_form}"
 
 
-def _in_service(status: Status) -> list[LoadBalancerView]:
+def _in_service(status: ControllerStatus) -> list[LoadBalancerView]:
     """Return the load balancers, except for declared names that have never had a client."""
     return [lb for lb in status.loadbalancers.values() if not lb.is_new]
 
 
-def _alert_subjects(status: Status, kind: Kind) -> list[str]:
+def _alert_subjects(status: ControllerStatus, kind: Kind) -> list[str]:
     return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
@@ -58,7 +58,9 @@ def _has_no_healthy_server(lb: LoadBalancerView) -> bool:
     return lb.is_unserved or set(lb.passing_removed).isdisjoint(lb.published or ())
 
 
-def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
+def _describe_certain_effects(
+    status: ControllerStatus, failed_in_dns: messages.DeadInDns
+) -> Iterator[str]:
     down_names = [lb.name for lb in _in_service(status) if _has_no_healthy_server(lb)]
     released = (alert for alert in status.attention if alert.kind == Kind.RELEASED)
     down_names += (alert.subject for alert in released if alert.facts.failed)
@@ -74,7 +76,7 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
         yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
 
 
-def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns) -> str:
+def _describe_failed_addresses(status: ControllerStatus, failed_in_dns: messages.DeadInDns) -> str:
     """Describe the failed addresses that some clients get, or return "" if there are none."""
     lbs = status.loadbalancers
     failures = [
@@ -102,7 +104,7 @@ def _describe_failed_addresses(status: Status, failed_in_dns: messages.DeadInDns
     return text
 
 
-def _describe_possible_effects(status: Status) -> Iterator[str]:
+def _describe_possible_effects(status: ControllerStatus) -> Iterator[str]:
     """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
     lbs = _in_service(status)
     if zones := [zone.name for zone in status.zones.values() if zone.silent]:
@@ -123,7 +125,9 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
     yield from _describe_unconfirmed_failures(lbs)
 
 
-def _describe_unknown_names(status: Status, lbs: Sequence[LoadBalancerView]) -> Iterator[str]:
+def _describe_unknown_names(
+    status: ControllerStatus, lbs: Sequence[LoadBalancerView]
+) -> Iterator[str]:
     """Yield the names for which dnslb does not know the health of what clients get."""
     if unknown_lbs := [lb for lb in lbs if lb.state == "unknown" and not lb.is_unserved]:
         names_text = join_limited(sorted(lb_view.name for lb_view in unknown_lbs), _SHOWN_MAX)
@@ -149,12 +153,12 @@ def _describe_unconfirmed_failures(lbs: Sequence[LoadBalancerView]) -> Iterator[
                 )
 
 
-def _describe_new_names(status: Status) -> Iterator[str]:
+def _describe_new_names(status: ControllerStatus) -> Iterator[str]:
     if new_names := [lb.name for lb in status.loadbalancers.values() if lb.is_new and lb.published]:
         yield f"{_names_with_verb(new_names, 'is', 'are')} in DNS, but not healthy yet"
 
 
-def _describe_uncertain_records(status: Status) -> Iterator[str]:
+def _describe_uncertain_records(status: ControllerStatus) -> Iterator[str]:
     lb_views = _in_service(status)
     if unconfirmed_names := [lb.name for lb in lb_views if _may_have_gained_failure(lb)]:
         names_text = join_limited(unconfirmed_names, _SHOWN_MAX)
@@ -179,7 +183,7 @@ def _may_have_gained_failure(lb: LoadBalancerView) -> bool:
     return any(address.is_unconfirmed and not address.published for address in lb.down_addresses)
 
 
-def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> str:
+def _minority_votes_text(status: ControllerStatus, unknown_lbs: Sequence[LoadBalancerView]) -> str:
     """Describe what the reporting agents see, if they are too few for a majority."""
     agents = [agent for agent in status.agents if agent.fresh]
     if not agents or 2 * len(agents) > len(status.agents):
@@ -201,7 +205,7 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
     return f"{prefix} failed checks of {', '.join(examples[:_SHOWN_MAX])}{tail}" if examples else ""
 
 
-def flapping_message(status: Status) -> messages.Flapping | None:
+def flapping_message(status: ControllerStatus) -> messages.Flapping | None:
     """Count the flapping addresses and name the worst, or return None if there is none."""
     flaps = [(n, lb.name, a) for lb in status.loadbalancers.values() for a, n in lb.flapping]
     if not flaps:

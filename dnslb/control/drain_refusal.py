@@ -7,11 +7,11 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.drain_progress import has_first_results
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 
 def find_drain_refusal(
-    commands: Sequence[Command], forecast: CommandForecast, status: Status
+    commands: Sequence[Command], forecast: CommandForecast, status: ControllerStatus
 ) -> messages.PreviewRefusal | None:
     """Return the first refusal among several drains; None if there is none, or it is uncertain.
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from dnslb.model.votes.health import DOWN
 
 _KINDS_WITHOUT_RESPONSE = ("refused", "timeout", "unresolved", "presumed")
@@ -15,7 +15,7 @@ _RATE_LIMIT_NOTE = (
 )
 
 
-def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
+def failing_check_notes(status: ControllerStatus, lb_view: LoadBalancerView) -> list[str]:
     """Return the Host headers that got a bad response, and whether a rate limit may be at fault."""
     failures = list(_bad_responses(status, lb_view))
     notes = []
@@ -26,7 +26,9 @@ def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
     return notes + [_RATE_LIMIT_NOTE.format(status=code) for code in limit_codes]
 
 
-def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
+def _bad_responses(
+    status: ControllerStatus, lb_view: LoadBalancerView
+) -> Iterator[tuple[Monitor, Reason]]:
     reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
     for monitor in (monitor for view in lb_view.endpoints for monitor in view.monitors):
         if monitor.protocol not in HTTP_PORTS:

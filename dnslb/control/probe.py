@@ -16,7 +16,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.views.status import EndpointView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView
 
 CHECKS_MAX = 20
 
@@ -41,7 +41,7 @@ class _Check(NamedTuple):
 
 
 async def probe_endpoints(
-    status: Status, subject: str, lb_names: Collection[str] | None, run_check: RunCheck
+    status: ControllerStatus, subject: str, lb_names: Collection[str] | None, run_check: RunCheck
 ) -> list[messages.ProbeResult]:
     """Run each distinct check of the endpoints that match ``subject`` once.
 

@@ -32,12 +32,12 @@ from dnslb.model.views.removed_addresses import removed_addresses
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
+    ControllerStatus,
     Decision,
     EndpointView,
     LoadBalancerView,
     LogEntry,
     SiteView,
-    Status,
     ZoneView,
 )
 from dnslb.model.votes.health import UNKNOWN, Report
@@ -86,7 +86,7 @@ def time_or_none(wall_s: float | None) -> str | None:
 
 
 def status_message(
-    instance_info: InstanceInfo, status: Status, cluster: ClusterView, now: Now
+    instance_info: InstanceInfo, status: ControllerStatus, cluster: ClusterView, now: Now
 ) -> messages.Status:
     lbs = list(status.loadbalancers.values())
     change_states = [change.state for change in status.changes]
@@ -275,7 +275,7 @@ def member_messages(cluster: ClusterView) -> list[messages.Member]:
 # ----------------------------------------------------------------------------------- endpoints
 
 
-def detected_check_messages(status: Status) -> Iterator[messages.DetectedCheck]:
+def detected_check_messages(status: ControllerStatus) -> Iterator[messages.DetectedCheck]:
     for name, stored in sorted(status.auto_checks.items()):
         check = stored.check
         if check.protocol in ("https", "http", "tcp"):  # Not while ``learn`` detects it again.
@@ -290,7 +290,7 @@ def detected_check_messages(status: Status) -> Iterator[messages.DetectedCheck]:
             }
 
 
-def _auto_check_failures(status: Status, name: str) -> dict[str, str]:
+def _auto_check_failures(status: ControllerStatus, name: str) -> dict[str, str]:
     lb_view = status.loadbalancers.get(name)
     return {
         view.endpoint.address: str(view.down_reason or view.reason)
@@ -405,7 +405,7 @@ def change_message(change: ChangeView) -> messages.Change:
     return message
 
 
-def override_list_entry(override: Override, status: Status) -> messages.StandingOrder:
+def override_list_entry(override: Override, status: ControllerStatus) -> messages.StandingOrder:
     entry: messages.StandingOrder = {
         "kind": override.kind,
         "subject": override.endpoint,
@@ -425,7 +425,7 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
     return entry
 
 
-def active_command_messages(status: Status) -> list[messages.StandingOrder]:
+def active_command_messages(status: ControllerStatus) -> list[messages.StandingOrder]:
     """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
     operator_state = status.operator
     rows = [override_list_entry(override, status) for override in operator_state.all_overrides]
@@ -524,16 +524,18 @@ class BuiltInAgent(NamedTuple):
 
 
 class VoteLookup:
-    """Looks up the agents' votes on an endpoint in one `Status`, as of ``now``.
+    """Looks up the agents' votes on an endpoint in one `ControllerStatus`, as of ``now``.
 
     An agent without a fresh report votes unknown. Right after a reload, a report may refer to the
     previous monitor list; its votes are then looked up by monitor instead of by index.
 
-    ``built_in`` supplies the built-in agent's round-trip times. They are not part of `Status`,
+    ``built_in`` supplies the built-in agent's round-trip times. They are not part of the status,
     which would otherwise change with every check and wake all watchers.
     """
 
-    def __init__(self, status: Status, now: Now, built_in: BuiltInAgent | None = None) -> None:
+    def __init__(
+        self, status: ControllerStatus, now: Now, built_in: BuiltInAgent | None = None
+    ) -> None:
         # The vote history of the last few minutes.
         self.recent_results = status.recent.advanced_to(now.wall)
         self._built_in_agent = built_in
@@ -638,13 +640,13 @@ def to_json(value: object) -> bytes:
         return _lenient_encoder.encode(value).encode("utf-8", "replace")
 
 
-def endpoints_per_chunk(status: Status) -> int:
+def endpoints_per_chunk(status: ControllerStatus) -> int:
     """Return the number of endpoints in one chunk of a streamed response."""
     return max(VOTES_PER_CHUNK // (len(status.agents) + 1), 1)
 
 
 def endpoint_chunks(
-    status: Status,
+    status: ControllerStatus,
     now: Now,
     built_in_agent: BuiltInAgent | None = None,
     *,
@@ -747,7 +749,7 @@ def declared_by_message(view: LoadBalancerView) -> list[messages.DeclaredBy]:
     return [{"object": label, "source": source} for label, source in view.declared_by]
 
 
-def watch_lb_chunks(status: Status, vote_lookup: VoteLookup) -> Iterator[bytes]:
+def watch_lb_chunks(status: ControllerStatus, vote_lookup: VoteLookup) -> Iterator[bytes]:
     """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
     chunk_size = endpoints_per_chunk(status)
     parts: list[bytes] = [b"{"]

@@ -12,12 +12,12 @@ from dnslb.control.client_impact import client_impact
 from dnslb.control.steered_names import steered_messages
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.views.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
+from dnslb.model.views.status import NO_PROVIDER, ControllerStatus, LoadBalancerView, ZoneView
 
 LISTED_NAMES_MAX = 20
 
 
-def served_dns_message(status: Status) -> messages.Answers:
+def served_dns_message(status: ControllerStatus) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
     failed_in_dns = _failed_in_dns_message([*_failed_addresses_in_dns(status)])
     message: messages.Answers = {
@@ -31,7 +31,7 @@ def served_dns_message(status: Status) -> messages.Answers:
     return message
 
 
-def _dns_state(status: Status) -> messages.DnsState:
+def _dns_state(status: ControllerStatus) -> messages.DnsState:
     if status.lease is None and not status.dry_run:
         return "unknown"
     if any(alert.kind == NO_PROVIDER for alert in status.attention):
@@ -60,7 +60,7 @@ class _FailedAddresses(NamedTuple):
     """
 
 
-def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
+def _failed_addresses_in_dns(status: ControllerStatus) -> Iterator[_FailedAddresses]:
     for lb in status.loadbalancers.values():
         if not (lb.down_since or lb.removed_down_since) or lb.is_unserved:
             continue

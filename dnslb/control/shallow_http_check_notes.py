@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from dnslb.model.votes.health import UP, Report
 
 
-def shallow_check_notes(status: Status, lb: LoadBalancerView) -> list[str]:
+def shallow_check_notes(status: ControllerStatus, lb: LoadBalancerView) -> list[str]:
     """Return warnings about the load balancer's checks that pass without reaching the application.
 
     Checks with the same cause, such as a cache, share one warning, which includes the fix. Only the

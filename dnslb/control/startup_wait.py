@@ -4,7 +4,7 @@ import trio
 
 from dnslb.api.text import plural
 from dnslb.errors import InstanceStarting
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.ports import Observable
 
 QUERY_WAIT_S_MAX = 8.0
@@ -13,7 +13,9 @@ FORWARDED_WAIT_S_MAX = 1.0
 """How long a query waits on the leader. The member that forwarded it gives up after 3 s."""
 
 
-async def wait_for_all_names(status: Observable[Status], timeout_s: float | None = None) -> Status:
+async def wait_for_all_names(
+    status: Observable[ControllerStatus], timeout_s: float | None = None
+) -> ControllerStatus:
     """Return a status that has every name.
 
     Raises `InstanceStarting` after ``timeout_s``, which defaults to the limit for a query.

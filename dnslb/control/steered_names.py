@@ -7,14 +7,16 @@ from dnslb.api.codec import to_time
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.steering import Pool, SteeredName, SteeredView
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.views.steered_pools import PoolLookup
 
 LISTED_NAMES_MAX = 20
 _STATE_ORDER = ("broken", "unverified", "inactive", "verified")
 
 
-def steered_messages(status: Status, views: Iterable[SteeredView]) -> list[messages.Steered]:
+def steered_messages(
+    status: ControllerStatus, views: Iterable[SteeredView]
+) -> list[messages.Steered]:
     """Describe at most `LISTED_NAMES_MAX` of these steered names, the worst first."""
     ordered_views = sorted(views, key=lambda view: _STATE_ORDER.index(view.state))
     if not ordered_views:
@@ -42,7 +44,7 @@ def _pool_message(steered: SteeredName, pool: Pool, lookup: PoolLookup) -> messa
     }
 
 
-def names_using_pool(status: Status, lb_name: str) -> list[messages.Steered]:
+def names_using_pool(status: ControllerStatus, lb_name: str) -> list[messages.Steered]:
     """Describe the steered names that have this load balancer as a pool."""
     pool = plain_name(lb_name)
     views = (view for view in status.steered.values() if pool in view.steered.pool_names)
@@ -59,7 +61,7 @@ def with_leader_results(
     return [*leaders, *unwatched][:LISTED_NAMES_MAX]
 
 
-def steered_why_message(status: Status, view: SteeredView, now: Now) -> messages.Why:
+def steered_why_message(status: ControllerStatus, view: SteeredView, now: Now) -> messages.Why:
     """Explain a steered name, with the keys that the response has for any other name."""
     lookup = PoolLookup(status)
     lbs = [lb for pool in view.steered.used_pools for lb in lookup.loadbalancers(pool.name)]

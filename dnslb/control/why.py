@@ -34,7 +34,7 @@ from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_name
-from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
+from dnslb.model.views.status import ChangeView, ControllerStatus, LoadBalancerView, ZoneView
 
 _TIME_OF_DAY = re.compile(r"(\d\d:[\d:.]+)(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?", re.ASCII)
 _SECONDS_BY_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -44,7 +44,10 @@ _CLOCK_SKEW_S_MAX = 10.0
 
 
 def why_message(
-    status: Status, lb: LoadBalancerView, now: Now, built_in_agent: BuiltInAgent | None = None
+    status: ControllerStatus,
+    lb: LoadBalancerView,
+    now: Now,
+    built_in_agent: BuiltInAgent | None = None,
 ) -> messages.Why:
     """Explain the current state of a load balancer, including every agent's vote."""
     vote_lookup = VoteLookup(status, now, built_in_agent)
@@ -93,14 +96,14 @@ def why_message(
     return message
 
 
-def _instability_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
+def _instability_notes(status: ControllerStatus, lb: LoadBalancerView) -> Iterator[str]:
     """Yield the counts of the name's repeated outages, and of its unstable servers' failures."""
     for alert in (*status.attention, *status.unlisted_alerts):
         if alert.kind == Kind.UNSTABLE and lb.name in alert.facts.affected_names:
             yield alert.sentence
 
 
-def _declaration_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
+def _declaration_notes(status: ControllerStatus, lb: LoadBalancerView) -> Iterator[str]:
     """Yield the declarations of a name that are refused, or that dnslb cannot confirm."""
     yield from status.get_refusals(plain_name(lb.name))
     unreadable = sources_for(lb.namespace, status.unreadable_sources)
@@ -116,7 +119,7 @@ def _declaration_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
         )
 
 
-def absence_reason(table: NameTable, status: Status) -> str:
+def absence_reason(table: NameTable, status: ControllerStatus) -> str:
     """Explain why a name below a table's domain has no declaration, not even a refused one."""
     sources = f'source of [discover."{table.domain}"]'
     if status.lease is None and not status.dry_run:
@@ -146,7 +149,7 @@ def _describe_blockers(lb: LoadBalancerView, zone: ZoneView) -> list[str]:
 
 
 def why_message_at(
-    status: Status,
+    status: ControllerStatus,
     lb: LoadBalancerView,
     at_wall: float,
     now: Now,

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.decide.selection.overrides import find_override
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import OperatorState
@@ -48,7 +48,7 @@ def _has_long_interval(check: Monitor) -> bool:
     return check.interval_s >= LAST_IPV6_WAIT_S
 
 
-def _in_service(lb: LoadBalancer, operator: OperatorState) -> Iterator[Endpoint]:
+def _in_service(lb: LoadBalancer, operator: OperatorState) -> Iterator[EndpointSpec]:
     """Yield the endpoints that neither an override nor a cordon keeps out of DNS."""
     cordoned_addrs = {address for address, _ in lb.cordoned}
     for endpoint in lb.endpoints:
@@ -58,7 +58,7 @@ def _in_service(lb: LoadBalancer, operator: OperatorState) -> Iterator[Endpoint]
             yield endpoint
 
 
-def _have_all_failed(endpoints: list[Endpoint], report: Report) -> bool:
+def _have_all_failed(endpoints: list[EndpointSpec], report: Report) -> bool:
     """Return whether each address has a check that the report does not show as passing."""
     failed_addrs = {e.address for e in endpoints if not _is_passing(e.monitor, report)}
     return all(endpoint.address in failed_addrs for endpoint in endpoints)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.model.operator_commands import subject_address
-from dnslb.model.views.status import OUTAGE, Status, StatusAlert
+from dnslb.model.views.status import OUTAGE, ControllerStatus, StatusAlert
 
 
 def label_of(alert: StatusAlert, lb: str | None = None) -> str:
@@ -24,7 +24,7 @@ def label_of(alert: StatusAlert, lb: str | None = None) -> str:
     return alert_label(alert.kind, alert.severity, subject)
 
 
-def named_addresses(alerts: Iterable[StatusAlert], status: Status) -> dict[str, str]:
+def named_addresses(alerts: Iterable[StatusAlert], status: ControllerStatus) -> dict[str, str]:
     """Return the addresses of named servers that the alerts are about, with their names."""
     addresses: set[str] = set()
     for alert in alerts:
@@ -38,7 +38,7 @@ def named_addresses(alerts: Iterable[StatusAlert], status: Status) -> dict[str, 
     return {a: name for a, name in status.server_by_address.items() if a in addresses}
 
 
-def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
+def with_shown_subject(alert: StatusAlert, status: ControllerStatus) -> StatusAlert:
     """Return an outage alert with what it is about in ``status``, for a later `label_of`.
 
     Its own subject is the address that failed first, which may have recovered or belong to only one

@@ -13,9 +13,9 @@ from dnslb.incidents.root_causes import cause_chain, link_to_outages, link_to_ro
 from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import (
     MORE,
+    ControllerStatus,
     LoadBalancerView,
     Severity,
-    Status,
     StatusAlert,
 )
 from dnslb.model.votes.health import DOWN, UP
@@ -116,7 +116,7 @@ def digest(*parts: object) -> str:
     return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
 
 
-def problems_by_key(status: Status) -> dict[AlertKey, Problem]:
+def problems_by_key(status: ControllerStatus) -> dict[AlertKey, Problem]:
     """Return the status's problems, root causes first, by a key that survives a leader change.
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
@@ -131,18 +131,18 @@ def fires(problems: Mapping[AlertKey, Problem], key: AlertKey, severity: Severit
     return key in problems and problems[key].severity in (severity, "critical")
 
 
-def problem_inputs(status: Status) -> object:
+def problem_inputs(status: ControllerStatus) -> object:
     """Return a value that changes whenever `problems_by_key` must be called again."""
     return status.attention, status.unlisted_alerts, _minority_votes(status)
 
 
-def lacks_quorum(status: Status) -> bool:
+def lacks_quorum(status: ControllerStatus) -> bool:
     """Return whether there are agents, and at most half of them report."""
     fresh_count = sum(agent.fresh for agent in status.agents)
     return bool(status.agents) and 2 * fresh_count <= len(status.agents)
 
 
-def _minority_votes(status: Status) -> list[bytes]:
+def _minority_votes(status: ControllerStatus) -> list[bytes]:
     """Return the votes of the agents that see a failure, if too few report for a majority.
 
     An agent whose checks all fail is left out, because it may itself be cut off.
@@ -151,7 +151,7 @@ def _minority_votes(status: Status) -> list[bytes]:
     return [agent.votes for agent in agents if DOWN in agent.votes and UP in agent.votes]
 
 
-def _suspect_addresses(status: Status) -> frozenset[str]:
+def _suspect_addresses(status: ControllerStatus) -> frozenset[str]:
     """Return the addresses that may be in DNS, and whose failure no majority can confirm."""
     if not _minority_votes(status):
         return frozenset()
@@ -173,7 +173,7 @@ def failed_addresses(alert: StatusAlert, view: LoadBalancerView) -> frozenset[st
     return down_addresses.union(alert.facts.failed)
 
 
-def _all_alerts(status: Status) -> dict[AlertKey, StatusAlert]:
+def _all_alerts(status: ControllerStatus) -> dict[AlertKey, StatusAlert]:
     """Return the linked alerts, with those that the status only counts in place of their counts."""
     alerts = [alert for alert in status.attention if alert.subject != MORE]
     since_by_kind = {a.kind: a.since_wall for a in status.attention if a.subject == MORE}
@@ -187,7 +187,7 @@ def _all_alerts(status: Status) -> dict[AlertKey, StatusAlert]:
 class _ProblemBuilder:
     """Builds the problems of one status."""
 
-    def __init__(self, status: Status, alerts: Mapping[AlertKey, StatusAlert]) -> None:
+    def __init__(self, status: ControllerStatus, alerts: Mapping[AlertKey, StatusAlert]) -> None:
         self._status = status
         self._alerts = alerts
         self._separate_zones = _separately_failed_zones(status, alerts)
@@ -452,7 +452,9 @@ def _site_evidence(site: str, outage: StatusAlert) -> str:
     return f"{SERVER_EVIDENCE}at {site} in the outage of {outage.since_wall}"
 
 
-def _separately_failed_zones(status: Status, alerts: Mapping[AlertKey, StatusAlert]) -> set[str]:
+def _separately_failed_zones(
+    status: ControllerStatus, alerts: Mapping[AlertKey, StatusAlert]
+) -> set[str]:
     """Return the zones whose failure is not explained by that of their provider's other zones."""
     errors = (a for a in alerts.values() if a.kind == Kind.ZONE_ERROR)
     errors_by_provider: dict[str, list[StatusAlert]] = {}
@@ -466,7 +468,7 @@ def _separately_failed_zones(status: Status, alerts: Mapping[AlertKey, StatusAle
     return zones
 
 
-def _outlived(alert: StatusAlert, oldest: StatusAlert, status: Status) -> bool:
+def _outlived(alert: StatusAlert, oldest: StatusAlert, status: ControllerStatus) -> bool:
     """Return whether a zone kept working after the oldest had failed, and has another error."""
     zone = status.zones.get(alert.subject)
     oldest_zone = status.zones.get(oldest.subject)

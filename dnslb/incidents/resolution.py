@@ -14,7 +14,7 @@ from dnslb.api.text import endpoint_name
 from dnslb.incidents.problems import lacks_quorum
 from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.recurrence import STABLE_AFTER_S
-from dnslb.model.views.status import MORE, LoadBalancerView, Status
+from dnslb.model.views.status import MORE, ControllerStatus, LoadBalancerView
 
 type GetClusterReason = Callable[[str, str], str]
 """Returns why the cluster cannot evaluate the alert with a kind and subject, or "" if it can."""
@@ -24,7 +24,7 @@ _REPORTED_ELSEWHERE = "the failure is now reported in another alert"
 
 
 def unresolved_reason(
-    status: Status,
+    status: ControllerStatus,
     key: AlertKey,
     addresses: frozenset[str],
     is_consequence: bool = False,
@@ -71,14 +71,14 @@ def _unchecked(obstacle: str) -> str:
 # ------------------------------------------------------------------- kinds with a rule of their own
 
 
-def _steering_reason(status: Status, key: AlertKey) -> str:
+def _steering_reason(status: ControllerStatus, key: AlertKey) -> str:
     view = status.steered.get(key.subject)
     if view is not None and view.state == "unverified" and not view.has_recovered:
         return _unchecked(f"the record of {key.subject} is unverified")
     return ""
 
 
-def _declaration_reason(status: Status, key: AlertKey) -> str:
+def _declaration_reason(status: ControllerStatus, key: AlertKey) -> str:
     sources = {source for table in status.name_tables for source in table.sources}
     readable = sources.difference(status.unreadable_sources)
     if status.unreadable_sources and not any(map(key.is_in_source, readable)):
@@ -86,17 +86,17 @@ def _declaration_reason(status: Status, key: AlertKey) -> str:
     return ""
 
 
-def _agent_reason(status: Status, key: AlertKey) -> str:
+def _agent_reason(status: ControllerStatus, key: AlertKey) -> str:
     if any(agent.name == key.subject and not agent.fresh for agent in status.agents):
         return _unchecked(f"agent {key.subject} is not reporting")
     return ""
 
 
-def _quorum_reason(status: Status) -> str:
+def _quorum_reason(status: ControllerStatus) -> str:
     return _unchecked("too few agents are reporting") if lacks_quorum(status) else ""
 
 
-def _instability_reason(status: Status, key: AlertKey) -> str:
+def _instability_reason(status: ControllerStatus, key: AlertKey) -> str:
     """Return why failures could recur unnoticed. A new process has to count them again."""
     view = status.loadbalancers.get(key.subject)
     if view is None and any(o.target == key.subject for o in status.operator.overrides.values()):
@@ -106,7 +106,7 @@ def _instability_reason(status: Status, key: AlertKey) -> str:
     return _quorum_reason(status) if view is None else _unknown_name_reason(view)
 
 
-def _site_reason(status: Status, key: AlertKey) -> str:
+def _site_reason(status: ControllerStatus, key: AlertKey) -> str:
     """Return a reason if a site has no healthy address, and may have one of unknown health."""
     name = key.subject
     if (site := next((site for site in status.sites if site.name == name), None)) is None:
@@ -120,7 +120,7 @@ def _site_reason(status: Status, key: AlertKey) -> str:
     return ""
 
 
-def _pause_reason(status: Status, subject: str, addresses: frozenset[str]) -> str:
+def _pause_reason(status: ControllerStatus, subject: str, addresses: frozenset[str]) -> str:
     """Return a reason if a pause lasts, and one of its failed addresses is not known to be up."""
     pause = status.operator.pauses.get("" if subject == "everything" else subject)
     if pause is None:
@@ -137,7 +137,7 @@ def _pause_reason(status: Status, subject: str, addresses: frozenset[str]) -> st
     return STILL_IN_DNS if unhealthy else ""
 
 
-_REASON_BY_KIND: dict[str, Callable[[Status, AlertKey], str]] = {
+_REASON_BY_KIND: dict[str, Callable[[ControllerStatus, AlertKey], str]] = {
     Kind.STEERING: _steering_reason,
     Kind.DECLARATION_REFUSED: _declaration_reason,
     Kind.AGENT_SUSPECT: _agent_reason,
@@ -153,7 +153,7 @@ _REASON_BY_KIND: dict[str, Callable[[Status, AlertKey], str]] = {
 # -------------------------------------------------------------------------------------------- zones
 
 
-def _zone_reason(status: Status, key: AlertKey) -> str:
+def _zone_reason(status: ControllerStatus, key: AlertKey) -> str:
     zone = status.zones.get(key.name)
     if key.kind == Kind.ZONE_ERROR and zone is not None and zone.dormant_names:
         return _unchecked(f"unknown health suspends the change of {min(zone.dormant_names)}")
@@ -162,7 +162,7 @@ def _zone_reason(status: Status, key: AlertKey) -> str:
     return _missing_names_reason(status) if zone is None else ""
 
 
-def _unread_reason(status: Status, zone_name: str | None, name: str) -> str:
+def _unread_reason(status: ControllerStatus, zone_name: str | None, name: str) -> str:
     """Return a reason if the leader has yet to find the zone of ``name``, or to read it."""
     zone = status.zones.get(zone_name or "")
     if zone is None and any(alert.kind == Kind.ZONE_UNKNOWN for alert in status.attention):
@@ -172,7 +172,7 @@ def _unread_reason(status: Status, zone_name: str | None, name: str) -> str:
     return ""
 
 
-def _missing_names_reason(status: Status) -> str:
+def _missing_names_reason(status: ControllerStatus) -> str:
     return _unchecked("the leader's configuration lacks names") if status.missing_names else ""
 
 
@@ -180,7 +180,7 @@ def _missing_names_reason(status: Status) -> str:
 
 
 def _name_reason(
-    status: Status, key: AlertKey, addresses: frozenset[str], is_consequence: bool
+    status: ControllerStatus, key: AlertKey, addresses: frozenset[str], is_consequence: bool
 ) -> str:
     entry = entry_of(key.kind)
     if key.subject == MORE and _depends_on_health(key.kind):
@@ -209,7 +209,7 @@ def _depends_on_health(kind: str) -> bool:
 
 
 def _health_reason(
-    status: Status, kind: str, view: LoadBalancerView, addresses: frozenset[str]
+    status: ControllerStatus, kind: str, view: LoadBalancerView, addresses: frozenset[str]
 ) -> str:
     if not view.healthy_count:
         return _unknown_name_reason(view)
@@ -237,7 +237,9 @@ def _health_reason(
     return _unknown_address_reason(view, addresses)
 
 
-def _outage_reason(status: Status, names: Iterable[str], addresses: frozenset[str]) -> str:
+def _outage_reason(
+    status: ControllerStatus, names: Iterable[str], addresses: frozenset[str]
+) -> str:
     for view in filter(None, map(status.loadbalancers.get, names)):
         if reason := _frozen_reason(view):
             return reason

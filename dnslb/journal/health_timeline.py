@@ -17,7 +17,7 @@ from dnslb.journal.codec.line_format import (
     LoadBalancerRemovedLine,
 )
 from dnslb.journal.reader import OnSkip
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.views.status import LoadBalancerState
 from dnslb.model.votes.availability import DrainPeriod, StateTransition, Timelines
 from dnslb.model.votes.health import VerdictState
@@ -76,7 +76,7 @@ class HealthChangeCollector:
     def _add_endpoint(self, wall: float, lb: str, line: EndpointLine) -> None:
         if line.id not in self._valid_ids:
             try:
-                Endpoint.from_id(line.id)
+                EndpointSpec.from_id(line.id)
             except InvalidValue as error:
                 self._on_skip(str(error))
                 return

@@ -34,7 +34,7 @@ from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.summary import FileSummary, summary_of
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import ChangeView, LogEntry, Status
+from dnslb.model.views.status import ChangeView, ControllerStatus, LogEntry
 from dnslb.model.votes.availability import HealthHistory, Withdrawal
 
 _RUNNING_GRACE_S = 1.0
@@ -66,7 +66,7 @@ class JournalArchive:
         archive.unwritable_since_wall = self.unwritable_since_wall
         return archive
 
-    def status_at(self, wall: float, name: str = "") -> tuple[Status, Now]:
+    def status_at(self, wall: float, name: str = "") -> tuple[ControllerStatus, Now]:
         """Return the status at a past time, and that time on all clocks.
 
         With a DNS ``name``, only its load balancers and changes are complete. Raises

@@ -29,10 +29,10 @@ from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
+    ControllerStatus,
     Decision,
     EndpointView,
     LoadBalancerView,
-    Status,
     StatusAlert,
     ZoneView,
 )
@@ -182,7 +182,7 @@ class ReconstructedState:
         state = self.stored_state
         return self.settings.with_discovery(state.discovered, state.auto_checks)
 
-    def status(self, at_wall: float) -> tuple[Status, Now]:
+    def status(self, at_wall: float) -> tuple[ControllerStatus, Now]:
         """Return the status and the clock readings at time ``at_wall``.
 
         This assumes that nothing changed between the last journal line that was applied and
@@ -195,7 +195,7 @@ class ReconstructedState:
             for name, line in self._lines_by_lb.items()
             if name in settings.by_name
         }
-        status = Status(
+        status = ControllerStatus(
             revision=0,
             at=now,
             monitors=settings.monitors,

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ZoneReading
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.ports import Provider
 
@@ -40,7 +40,9 @@ ALIAS_TARGET = "elsewhere.example.net"
 
 def plan_for(reading: ZoneReading, desired_rrsets: Mapping[RRsetKey, RRset | None]) -> Plan:
     changes = tuple(
-        Change(key, reading.rrsets.get(key), new_rrset, "a test", "health", "a test empties it")
+        RRsetChange(
+            key, reading.rrsets.get(key), new_rrset, "a test", "health", "a test empties it"
+        )
         for key, new_rrset in desired_rrsets.items()
     )
     return Plan(reading.zone, changes, TOKEN.term, reading.basis)
@@ -286,7 +288,7 @@ class ProviderSuite:
         old_rrset = (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key]
         for host in range(10, 15):
             new_rrset = address_rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}", ttl=ttl)
-            change = Change(key, old_rrset, new_rrset, "a test", "health")
+            change = RRsetChange(key, old_rrset, new_rrset, "a test", "health")
             prepared_write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
             receipt = await prepared_write.send()
             await prepared_write.aclose()
@@ -388,7 +390,7 @@ class ProviderSuite:
                 plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN
             )
         key = RRsetKey(API, "A")
-        deletion = Change(key, reading.rrsets[key], None, "a test", "health")
+        deletion = RRsetChange(key, reading.rrsets[key], None, "a test", "health")
         with pytest.raises(PlanRefused):
             await provider_harness.provider.prepare(Plan(ZONE, (deletion,), TOKEN.term), TOKEN)
         assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets

@@ -7,7 +7,7 @@ from dnslb.api.codec import encode
 from dnslb.control import command_preview
 from dnslb.control.request_parsing import parse_preview_request
 from dnslb.model.operator_commands import Command
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from tests.decide.controller_sim import ControllerSim
 from tests.doubles.forecasts import forecast_from_status, forecast_in
 from tests.doubles.operations import NOW
@@ -24,7 +24,7 @@ def preview_in(sim: ControllerSim, *requests: Mapping[str, object]) -> messages.
     return command_preview.build_preview(commands, forecast_in(sim, commands))
 
 
-def build_preview(status: Status, *requests: Mapping[str, object]) -> messages.Preview:
+def build_preview(status: ControllerStatus, *requests: Mapping[str, object]) -> messages.Preview:
     """Return the preview of commands that are given together, for a status that a test made up."""
     commands = _parse(requests)
     return command_preview.build_preview(commands, forecast_from_status(status, commands))

@@ -4,7 +4,7 @@ import pytest
 
 from dnslb.control.history.events import event_filter
 from dnslb.control.serializers import EVENT_NAMES_MAX, event_message, to_json
-from dnslb.decide.status.event_log import EventLog
+from dnslb.decide.status.pass_log import PassLog
 from dnslb.model.views.status import LogEntry
 from dnslbctl.client import LINE_BYTES_MAX
 from tests.decide.controller_sim import make_balancer
@@ -21,7 +21,7 @@ def entries(monkeypatch):
     def log(_, kind, message, now, **fields):
         logged.append(LogEntry(now.wall, kind, message, fields))
 
-    monkeypatch.setattr(EventLog, "log", log)
+    monkeypatch.setattr(PassLog, "log", log)
     return logged
 
 

@@ -11,7 +11,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.health import DOWN, UP
 from tests.doubles.operations import (
     INSTANCE_INFO,
@@ -46,7 +46,7 @@ MEMBER_KEYS = {
 }
 
 
-def endpoint_messages(status: Status, **filters: str) -> list[dict[str, object]]:
+def endpoint_messages(status: ControllerStatus, **filters: str) -> list[dict[str, object]]:
     endpoints = decode(b"".join(endpoint_chunks(status, NOW, None, **filters)))
     assert isinstance(endpoints, list)
     return endpoints

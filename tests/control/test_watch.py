@@ -23,7 +23,7 @@ from dnslb.control.watch import (
     snapshot_chunks,
 )
 from dnslb.model.election.cluster import ClusterView
-from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView, LoadBalancerView
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Verdict
 from tests.control.watch_streams import (
     BASE_STATUS,
@@ -46,7 +46,7 @@ from tests.doubles.operations import (
 from tests.fake_clock import FakeClock
 
 
-def expected_lbs(status: Status) -> dict[str, Any]:
+def expected_lbs(status: ControllerStatus) -> dict[str, Any]:
     vote_lookup = VoteLookup(status, NOW)
     lbs_by_name = {
         name: {
@@ -66,7 +66,7 @@ def make_rows_getter(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[Endpo
 
 
 @st.composite
-def status_strategy(draw: st.DrawFn) -> Status:
+def status_strategy(draw: st.DrawFn) -> ControllerStatus:
     """Any status of the same configuration: views are new objects only where they differ."""
     monitor_count = len(BASE_STATUS.monitors)
     votes_by_agent = {
@@ -103,7 +103,7 @@ def delta_message(old_state: WatchState, new_state: WatchState, index: EndpointI
 
 @pytest.mark.slow
 @given(st.lists(status_strategy(), max_size=4))
-def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
+def test_applying_deltas_gives_the_newest_status(statuses: list[ControllerStatus]) -> None:
     index, client_state = EndpointIndex(), ClientState()
     old_state = watch_state(BASE_STATUS)
     client_state.apply_event(b"".join(snapshot_chunks(1, old_state)))

@@ -8,7 +8,7 @@ from typing import Any
 from dnslb.api.messages import WATCH_ROW
 from dnslb.control.serializers import status_message
 from dnslb.control.watch import WatchState
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW,
@@ -52,14 +52,14 @@ class ClientState:
             del self.lbs[name]
 
 
-def watch_state(status: Status, revision: int = 0) -> WatchState:
+def watch_state(status: ControllerStatus, revision: int = 0) -> WatchState:
     message = status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)
     return WatchState(status, revision, SINGLETON_CLUSTER, (), 0, message, NOW)
 
 
 def with_votes(
-    status: Status, votes_by_agent: dict[str, bytes], **new_views: LoadBalancerView
-) -> Status:
+    status: ControllerStatus, votes_by_agent: dict[str, bytes], **new_views: LoadBalancerView
+) -> ControllerStatus:
     """The same monitors with other votes; views replaced by name."""
     agents = tuple(
         replace(agent, report=replace(agent.report, votes=votes_by_agent[agent.name]))

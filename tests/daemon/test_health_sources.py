@@ -10,12 +10,12 @@ import trio.testing
 
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.health_sources import HealthSourceManager
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
@@ -58,9 +58,9 @@ class FakeProber:
             self.is_running = False
 
 
-def make_endpoint(last_octet: int, site: str) -> Endpoint:
+def make_endpoint(last_octet: int, site: str) -> EndpointSpec:
     address = f"192.0.2.{last_octet}"
-    return Endpoint(Monitor("tcp", address, 80), address, site=site)
+    return EndpointSpec(Monitor("tcp", address, 80), address, site=site)
 
 
 def make_drain(lb: str, endpoint: str) -> Override:
@@ -71,7 +71,7 @@ def make_operator_state(*overrides: Override) -> OperatorState:
     return OperatorState(overrides={override.key: override for override in overrides})
 
 
-def status_with(*overrides: Override) -> Status:
+def status_with(*overrides: Override) -> ControllerStatus:
     return make_status(operator=make_operator_state(*overrides))
 
 
@@ -141,7 +141,9 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
     monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     hosts = [f"192.0.2.{n}" for n in range(1, 5)]
-    endpoints = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
+    endpoints = tuple(
+        EndpointSpec(Monitor("http", host, 80, interval_s=10), host) for host in hosts
+    )
     lbs = (
         LoadBalancer("www.example.org", endpoints[:3]),
         LoadBalancer("api.example.org", endpoints[3:]),
@@ -172,7 +174,9 @@ async def test_failure_of_the_last_undrained_ipv6_address_has_all_agents_check_i
     monkeypatch.setattr("dnslb.daemon.health_sources.make_receiver", lambda *_: receiver)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     hosts = "192.0.2.1", "2001:db8::1", "2001:db8::2"
-    endpoints = tuple(Endpoint(Monitor("http", host, 80, interval_s=40), host) for host in hosts)
+    endpoints = tuple(
+        EndpointSpec(Monitor("http", host, 80, interval_s=40), host) for host in hosts
+    )
     lb = LoadBalancer("www.example.org", endpoints)
     settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(lb,))
     operator = make_operator_state(make_drain(lb.name, "2001:db8::2"))

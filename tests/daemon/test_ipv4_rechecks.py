@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.ipv4_rechecks import ipv4_rechecks
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
@@ -20,7 +20,9 @@ TIMEOUT = Reason("timeout")
 def two_servers(*, priority_of_b: int = 0, interval_s: float = 40) -> LoadBalancer:
     priority_by_address = {A4: 0, A6: 0, B4: priority_of_b, B6: priority_of_b}
     endpoints = (
-        Endpoint(Monitor("http", address, 80, interval_s=interval_s), address, priority=priority)
+        EndpointSpec(
+            Monitor("http", address, 80, interval_s=interval_s), address, priority=priority
+        )
         for address, priority in priority_by_address.items()
     )
     return LoadBalancer(NAME, tuple(endpoints))

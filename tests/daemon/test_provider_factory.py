@@ -5,7 +5,7 @@ from pathlib import Path
 
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
@@ -38,7 +38,7 @@ async def test_a_dry_run_runs_no_reload_command(loader: ConfigLoader, tmp_path: 
     bundle = factory.make_provider_bundle(config, Clock())
     bundle.reload(config)
     key = RRsetKey("www.example.org", "A")
-    change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
+    change = RRsetChange(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
     prepared_write = await bundle.provider.prepare(
         Plan("example.org", (change,), 0), FencingToken("o", 1, 0, "n")
     )

@@ -41,7 +41,7 @@ from dnslb.decide.events_and_actions import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, Policy
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
@@ -62,7 +62,7 @@ from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from dnslb.model.state.stored_state import State
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.providers.common import marker
 from dnslbctl.cli import UsageError, parse_args
@@ -76,16 +76,16 @@ _FAILURE_KIND_BY_ERROR: dict[type[ProviderError], FailureKind] = {
 VOTE_BY_NAME = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
 
 
-def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
+def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> EndpointSpec:
     monitor = Monitor.from_url(url)
-    return Endpoint(monitor, address or monitor.host, priority)
+    return EndpointSpec(monitor, address or monitor.host, priority)
 
 
-def make_balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBalancer:
+def make_balancer(name: str, *endpoints: str | EndpointSpec, **policy: object) -> LoadBalancer:
     """Build a load balancer from bare addresses (checked by tcp on port 80), URLs or endpoints."""
     entries = []
     for spec in endpoints:
-        if isinstance(spec, Endpoint):
+        if isinstance(spec, EndpointSpec):
             entries.append(spec)
         elif "://" in spec:
             entries.append(make_endpoint(spec))
@@ -175,7 +175,7 @@ class ControllerSim:
         self._votes_by_agent: dict[str, dict[str, int]] = {}
 
     @property
-    def status(self) -> Status:
+    def status(self) -> ControllerStatus:
         status = self.controller.status
         assert status is not None
         return status

@@ -51,7 +51,7 @@ from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import GuardSettings, ProviderSettings, Settings
 from dnslb.model.state.stored_state import State
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.health import UNKNOWN, Report
 from dnslb.providers.common import marker
 from tests.decide.controller_sim import make_balancer, make_endpoint
@@ -338,7 +338,7 @@ class DeferredControllerSim:
         raise AssertionError("the queues are never empty")
 
     @property
-    def status(self) -> Status:
+    def status(self) -> ControllerStatus:
         status = self.controller.status
         assert status is not None
         return status

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.state.decision_settings import GuardSettings, Settings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
@@ -13,7 +13,7 @@ STANDBY = STANDBY_V4, STANDBY_V6 = "192.0.2.2", "2001:db8::2"
 OTHER_V4 = "192.0.2.3"
 
 
-def endpoints_of(*priorities: Sequence[str]) -> list[Endpoint]:
+def endpoints_of(*priorities: Sequence[str]) -> list[EndpointSpec]:
     """Return an endpoint for each address. The first group is the primary."""
     return [
         make_endpoint(f"tcp://[{ip}]:80" if ":" in ip else f"tcp://{ip}:80", priority=priority)

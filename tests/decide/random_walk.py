@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 
 from dnslb.decide.events_and_actions import Event, LeaseChanged, LoopStalled, ReportArrived
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.dns.records import Change, Failure, FailureKind, Plan, RRsetKey
+from dnslb.model.dns.records import Failure, FailureKind, Plan, RRsetChange, RRsetKey
 from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
@@ -63,7 +63,7 @@ class RandomWalk(DeferredControllerSim):
                 continue
             self.check_change(lb, change, plan)
 
-    def check_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
+    def check_change(self, lb: LoadBalancer, change: RRsetChange, plan: Plan) -> None:
         overrides_by_key = self.state.operator.overrides
         health_by_ip = {a: self.health_state(lb, a) for a in lb.addresses}
         priority_by_ip = {e.address: e.priority for e in lb.endpoints}
@@ -109,7 +109,7 @@ class RandomWalk(DeferredControllerSim):
         self.check_withdrawals_counted(lb, change, override_kind_by_ip)
 
     def check_withdrawals_counted(
-        self, lb: LoadBalancer, change: Change, override_kind_by_ip: Mapping[str, str]
+        self, lb: LoadBalancer, change: RRsetChange, override_kind_by_ip: Mapping[str, str]
     ) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.guard.window
@@ -124,7 +124,7 @@ class RandomWalk(DeferredControllerSim):
                 continue
             assert (lb.name, address) in charged_withdrawals, f"{address} leaves uncharged"
 
-    def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
+    def is_failback(self, lb: LoadBalancer, change: RRsetChange, address: str) -> bool:
         """Return whether a healthy standby leaves for a recovered address (`guard.md` 4.4)."""
         priority_by_address = {
             endpoint.address: endpoint.priority

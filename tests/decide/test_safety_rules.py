@@ -13,7 +13,7 @@ from dnslb.decide.health.votes import report_expiry_mono
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.errors import PlanRefused
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Capabilities, Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.votes.health import Report
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -461,32 +461,32 @@ RRSET_KEY = RRsetKey(NAME, "A")
     ("change", "message"),
     [
         (
-            Change(RRSET_KEY, RRset(RRSET_KEY, 60, ("192.0.2.1",)), None, "r", "health"),
+            RRsetChange(RRSET_KEY, RRset(RRSET_KEY, 60, ("192.0.2.1",)), None, "r", "health"),
             "without a reason",
         ),
         (
-            Change(
+            RRsetChange(
                 RRsetKey("x.example.org", "A"), None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health"
             ),
             "does not manage",
         ),
         (
-            Change(RRsetKey(NAME, "MX"), None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health"),
+            RRsetChange(RRsetKey(NAME, "MX"), None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health"),
             "not an A, AAAA or CNAME record",
         ),
         (
-            Change(RRSET_KEY, None, RRset(RRSET_KEY, 60, ("2001:db8::1",)), "r", "health"),
+            RRsetChange(RRSET_KEY, None, RRset(RRSET_KEY, 60, ("2001:db8::1",)), "r", "health"),
             "missing or invalid addresses",
         ),
-        (Change(RRSET_KEY, None, None, "r", "health"), "no-op change"),
+        (RRsetChange(RRSET_KEY, None, None, "r", "health"), "no-op change"),
     ],
 )
-def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> None:
+def test_plan_check_rejects_invalid_changes(change: RRsetChange, message: str) -> None:
     with pytest.raises(PlanRefused, match=message):
         Plan("example.org", (change,), 0).validate({NAME})
 
 
 def test_plan_check_rejects_a_name_outside_its_zone() -> None:
-    change = Change(RRSET_KEY, None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health")
+    change = RRsetChange(RRSET_KEY, None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health")
     with pytest.raises(PlanRefused, match="outside"):
         Plan("example.net", (change,), 0).validate({NAME})

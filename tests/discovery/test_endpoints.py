@@ -16,7 +16,7 @@ from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from tests.decide.controller_sim import ControllerSim, make_endpoint, settings
@@ -77,7 +77,7 @@ class DiscoveryHarness:
 
     @property
     def alert_text(self) -> str:
-        status: Status = ControllerSim(settings()).start().status
+        status: ControllerStatus = ControllerSim(settings()).start().status
         merged_alerts = self.alerts.merge_into(status).attention
         return "".join(alert.sentence for alert in merged_alerts if alert.kind == "endpoints-from")
 

@@ -22,7 +22,7 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.server import ControlServer
 from dnslb.model.current_time import Now
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import INSTANCE_INFO, NOW, FakeOperations
@@ -91,7 +91,7 @@ class Daemon:
         self._thread.join(10)
         assert not self._thread.is_alive()
 
-    def set_status(self, status: Status) -> None:
+    def set_status(self, status: ControllerStatus) -> None:
         trio.from_thread.run_sync(self.fake_ops.set_status, status, trio_token=self._trio_token)
 
     def emit_event_soon(self, entry: object) -> None:
@@ -105,7 +105,7 @@ class Daemon:
 
 
 @contextmanager
-def running_daemon(path: Path, status: Status, **options: object) -> Iterator[Daemon]:
+def running_daemon(path: Path, status: ControllerStatus, **options: object) -> Iterator[Daemon]:
     """Run a `Daemon`. `FakeOperations` gets the ``options`` that `Daemon` does not take."""
     history: Any = options.pop("history", None)
     instance_info = options.pop("info", INSTANCE_INFO)

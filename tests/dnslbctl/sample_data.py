@@ -18,12 +18,12 @@ from dnslb.model.dns.records import RRsetKey, ServerLag
 from dnslb.model.election.cluster import ClusterView, MemberView
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.views.status import (
+    ControllerStatus,
     Decision,
     EndpointView,
     LogEntry,
     SiteCounts,
     SiteView,
-    Status,
     ZoneView,
 )
 from tests.dnslbctl.console import sample_data
@@ -46,7 +46,7 @@ from tests.doubles.operations import (
 class DaemonSample:
     """A daemon state. ``availability`` comes from the journal, and is None without one."""
 
-    status: Status
+    status: ControllerStatus
     info: InstanceInfo = field(default_factory=lambda: INSTANCE_INFO)
     cluster: ClusterView = SINGLETON_CLUSTER
     log_entries: tuple[LogEntry, ...] = ()

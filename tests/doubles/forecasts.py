@@ -11,7 +11,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.operator_commands import Command, Cordon
 from dnslb.model.state.stored_state import State
 from dnslb.model.views.command_forecast import CommandForecast, CommandOutcome, NameOutcome
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.state_changes import set_overrides
 
@@ -20,7 +20,7 @@ def forecast_in(sim: ControllerSim, commands: Sequence[Command]) -> CommandForec
     return run_to_completion(sim.controller.forecast(commands, sim.now))
 
 
-def forecast_from_status(status: Status, commands: Sequence[Command]) -> CommandForecast:
+def forecast_from_status(status: ControllerStatus, commands: Sequence[Command]) -> CommandForecast:
     if commands[0].kind in ("approve", "drop", "release"):
         results = [_scripted_result(status, command) for command in commands]
         names = tuple(name for _, names in results for name in names)
@@ -30,7 +30,7 @@ def forecast_from_status(status: Status, commands: Sequence[Command]) -> Command
     return forecast_in(_sim_like(views, status), commands)
 
 
-def _sim_like(views: Sequence[LoadBalancerView], status: Status) -> ControllerSim:
+def _sim_like(views: Sequence[LoadBalancerView], status: ControllerStatus) -> ControllerSim:
     endpoint_views = [endpoint_view for view in views for endpoint_view in view.endpoints]
     overrides = [
         e.override for e in endpoint_views if e.override and not isinstance(e.override, Cordon)
@@ -61,7 +61,9 @@ def _to_balancer(view: LoadBalancerView) -> LoadBalancer:
     )
 
 
-def _scripted_result(status: Status, command: Command) -> tuple[CommandOutcome, list[NameOutcome]]:
+def _scripted_result(
+    status: ControllerStatus, command: Command
+) -> tuple[CommandOutcome, list[NameOutcome]]:
     subject = command.subjects[0]
     accepted = CommandOutcome("accepted", changes_state=True)
     if subject in status.released_names:

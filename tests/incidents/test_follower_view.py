@@ -7,7 +7,7 @@ import pytest
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.incidents.problems import problems_by_key
-from dnslb.model.views.status import AlertFacts, RelayedAlerts, Status, StatusAlert
+from dnslb.model.views.status import AlertFacts, ControllerStatus, RelayedAlerts, StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 IMG, SHOP = "img.example.org", "shop.example.org"
@@ -15,7 +15,7 @@ IMG_1, IMG_2, SHOP_1 = (f"192.0.2.{n}" for n in range(1, 4))
 UNSTABLE = StatusAlert.new("warning", Kind.UNSTABLE, IMG_1, "it flaps", "look")
 
 
-def status_after(*failures: str) -> Status:
+def status_after(*failures: str) -> ControllerStatus:
     """Return the controller's status after failures that are too far apart for one outage."""
     lbs = (make_balancer(IMG, IMG_1, IMG_2), make_balancer(SHOP, SHOP_1))
     sim = ControllerSim(settings(*lbs)).start()
@@ -27,7 +27,9 @@ def status_after(*failures: str) -> Status:
     return sim.status
 
 
-def follow(status: Status, *relayed: StatusAlert, has_all_unstable: bool = False) -> Status:
+def follow(
+    status: ControllerStatus, *relayed: StatusAlert, has_all_unstable: bool = False
+) -> ControllerStatus:
     registry = ActiveAlerts(lambda: status.at.wall, lambda: None)
     registry.set_relayed(RelayedAlerts(relayed, has_all_unstable))
     return registry.merge_into(status)
@@ -38,7 +40,7 @@ def outage(subject: str, name: str) -> StatusAlert:
     return StatusAlert.new("critical", Kind.OUTAGE, subject, "the leader's text", "look", facts)
 
 
-def roots(status: Status) -> set[tuple[str, str]]:
+def roots(status: ControllerStatus) -> set[tuple[str, str]]:
     return {(alert.severity, alert.subject) for alert in status.attention if not alert.part_of}
 
 

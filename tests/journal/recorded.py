@@ -21,7 +21,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_rows import GuardState
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import LogEntry, Status
+from dnslb.model.views.status import ControllerStatus, LogEntry
 from tests.decide.controller_sim import ControllerSim
 
 DAY_S = 86400.0
@@ -79,7 +79,7 @@ class RecordingController:
         return self._controller.deadline()
 
     @property
-    def status(self) -> Status | None:
+    def status(self) -> ControllerStatus | None:
         return self._controller.status
 
 

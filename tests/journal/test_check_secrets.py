@@ -11,7 +11,12 @@ from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.journal.files import list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.balancers.discovered_names import Discovered
-from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    EndpointSource,
+    EndpointSpec,
+    LoadBalancer,
+)
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -64,7 +69,7 @@ def assert_replays_without_secret(sim: ControllerSim, directory: Path) -> None:
 @pytest.mark.parametrize("place", ["query", "argument", "send", "header"])
 def test_configured_secret_is_not_recorded(tmp_path: Path, place: str) -> None:
     def lb_with(name: str, secret: str) -> LoadBalancer:
-        endpoints = (Endpoint(secret_check(place, ip, secret), ip) for ip in (IP_1, IP_2))
+        endpoints = (EndpointSpec(secret_check(place, ip, secret), ip) for ip in (IP_1, IP_2))
         return make_balancer(name, *endpoints)
 
     lbs = lb_with(NAME, f"{SECRET}1"), lb_with("api.example.org", f"{SECRET}2")
@@ -74,7 +79,7 @@ def test_configured_secret_is_not_recorded(tmp_path: Path, place: str) -> None:
 
 
 def test_query_of_a_discovered_target_is_not_recorded(tmp_path: Path) -> None:
-    template = Endpoint(replace(Monitor("http", IP_1, 80), host=ANY_ADDRESS), ANY_ADDRESS)
+    template = EndpointSpec(replace(Monitor("http", IP_1, 80), host=ANY_ADDRESS), ANY_ADDRESS)
     lb = LoadBalancer(NAME, (), sources=(EndpointSource(SOURCE, (template,)),))
     sim = attach_recorder(ControllerSim(settings(lb)), tmp_path).start()
     targets = tuple(Target(ip, 80, "http", f"/?token={SECRET}") for ip in (IP_1, IP_2))

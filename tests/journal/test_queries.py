@@ -29,7 +29,12 @@ from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import read_lines
 from dnslb.model.balancers.discovered_names import Discovered
-from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    EndpointSource,
+    EndpointSpec,
+    LoadBalancer,
+)
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -459,11 +464,13 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
         headers=(("Authorization", SourcedValue("env:TOKEN", "Bearer hidden")),)
     )
     monitor = Monitor.from_url("http://192.0.2.1:80", http=secret_options)
-    template_endpoint = Endpoint(replace(monitor, host=ANY_ADDRESS), ANY_ADDRESS)
+    template_endpoint = EndpointSpec(replace(monitor, host=ANY_ADDRESS), ANY_ADDRESS)
     discovery_lb = LoadBalancer(
         "a.example.org", (), sources=(EndpointSource("b.example", (template_endpoint,)),)
     )
-    sim = ControllerSim(settings(make_balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
+    sim = ControllerSim(
+        settings(make_balancer(NAME, EndpointSpec(monitor, "192.0.2.1")), discovery_lb)
+    )
     attach_recorder(sim, tmp_path).start()
     sim.feed(EndpointsDiscovered(Discovered(endpoints={"b.example": (Target("192.0.2.2"),)})))
     sim.vote_all("up")

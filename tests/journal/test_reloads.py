@@ -12,14 +12,19 @@ from dnslb.journal.replay import replay_journal
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.outage import simulate_outage
 from dnslb.model.balancers.discovered_names import Discovered
-from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    EndpointSource,
+    EndpointSpec,
+    LoadBalancer,
+)
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.journal.recorded import attach_recorder
 
 NAME, SOURCE_PATH = "www.example.org", "/etc/dnslb/web.json"
-TEMPLATE_ENDPOINT = Endpoint(
+TEMPLATE_ENDPOINT = EndpointSpec(
     replace(Monitor.from_url("tcp://192.0.2.1:80"), host=ANY_ADDRESS), ANY_ADDRESS
 )
 STATIC_LB = make_balancer(NAME, "192.0.2.1", "192.0.2.2")

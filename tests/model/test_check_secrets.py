@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector, redact_selector
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.checks.echoed_secrets import redact_reason
@@ -47,9 +47,9 @@ def test_check_is_shown_and_selected_without_its_secret(url: str, shown: str) ->
     assert {normalize_selector(url), redact_selector(url), redact_selector(monitor.url)} == {
         monitor.url
     }
-    published_elsewhere = Endpoint(monitor, "198.51.100.1")
+    published_elsewhere = EndpointSpec(monitor, "198.51.100.1")
     assert redact_selector(f"{url}=198.51.100.1") == published_elsewhere.id
-    assert Endpoint.from_id(published_elsewhere.id).address == "198.51.100.1"
+    assert EndpointSpec.from_id(published_elsewhere.id).address == "198.51.100.1"
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ import pytest
 from dnslb.config.tables.table_keys import ENDPOINT_KEYS, LB_KEYS, NEW_NAME_KEYS
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
-    Endpoint,
     EndpointSource,
+    EndpointSpec,
     LoadBalancer,
     Policy,
 )
@@ -77,10 +77,10 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
     "HttpOptions.ca": SourcedValue("", "PEM"),
     "HttpOptions.server_name": "backend.example.org",
     "HttpOptions.confines_credentials": True,
-    "Endpoint.monitor": replace(HTTP_MONITOR, port=8080),
-    "Endpoint.address": "192.0.2.2",
-    "Endpoint.priority": 1,
-    "Endpoint.site": "fra",
+    "EndpointSpec.monitor": replace(HTTP_MONITOR, port=8080),
+    "EndpointSpec.address": "192.0.2.2",
+    "EndpointSpec.priority": 1,
+    "EndpointSpec.site": "fra",
     "Policy.record": "CNAME",
     "Policy.ttl": 30,
     "Policy.proxied": False,
@@ -116,8 +116,8 @@ NOT_IN_STORED_DIGESTS = {
 EXEMPTIONS: dict[str, dict[str, str]] = {
     "id": {
         **NOT_IN_STORED_DIGESTS,
-        "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
-        "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
+        "EndpointSpec.priority": "overrides name an endpoint by id and must survive a reload",
+        "EndpointSpec.site": "overrides name an endpoint by id and must survive a reload",
         "Policy": "a policy has no id",
     },
     "fingerprint": {
@@ -129,8 +129,8 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
     },
     "wire form": {
         "Monitor.dead_codes": "commands are never sent to agents",
-        "Endpoint.priority": "agents only check; the leader decides what is published",
-        "Endpoint.site": "agents only check; the leader decides what is published",
+        "EndpointSpec.priority": "agents only check; the leader decides what is published",
+        "EndpointSpec.site": "agents only check; the leader decides what is published",
         "Policy": "agents only check; the leader decides what is published",
     },
     "reference": {
@@ -163,7 +163,7 @@ EXEMPTIONS: dict[str, dict[str, str]] = {
 
 FIELDS = [
     f"{cls.__name__}.{field.name}"
-    for cls in (Monitor, HttpOptions, Endpoint, Policy)
+    for cls in (Monitor, HttpOptions, EndpointSpec, Policy)
     for field in fields(cls)
 ]
 
@@ -180,7 +180,7 @@ def example_pair(field: str) -> BalancerPair:
     class_name, name = field.split(".")
     change: dict[str, Any] = {name: EXAMPLE_BY_FIELD[field]}
     monitor = BASE_MONITOR_BY_FIELD.get(field, HTTP_MONITOR)
-    endpoint = Endpoint(monitor, HOST)
+    endpoint = EndpointSpec(monitor, HOST)
     base_lb = LoadBalancer("www.example.org", (endpoint,))
     if class_name == "Policy":
         return BalancerPair(
@@ -188,14 +188,14 @@ def example_pair(field: str) -> BalancerPair:
         )
     if class_name == "HttpOptions":
         change = {"http": replace(monitor.http, **change)}
-    if class_name != "Endpoint":
+    if class_name != "EndpointSpec":
         change = {"monitor": replace(monitor, **change)}
     return BalancerPair(field, base_lb, replace(base_lb, endpoints=(replace(endpoint, **change),)))
 
 
 def affects_id(pair: BalancerPair) -> bool:
     old_endpoint, new_endpoint = pair.before.endpoints[0], pair.after.endpoints[0]
-    if pair.field.startswith("Endpoint."):
+    if pair.field.startswith("EndpointSpec."):
         return old_endpoint.id != new_endpoint.id
     return old_endpoint.monitor.id != new_endpoint.monitor.id
 
@@ -218,7 +218,7 @@ def affects_wire_form(pair: BalancerPair) -> bool:
 def is_documented(pair: BalancerPair) -> bool:
     class_name, name = pair.field.split(".")
     reference = (ROOT / "docs/reference/configuration.md").read_text()
-    if class_name == "Endpoint":
+    if class_name == "EndpointSpec":
         return name in ENDPOINT_KEYS and any(f"\n- {b}`{name}`" in reference for b in ("", "["))
     toml_keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
     toml_keys += [key for key, flag in NEW_NAME_KEYS.items() if flag.field_name == name]

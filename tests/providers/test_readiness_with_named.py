@@ -15,7 +15,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import ProviderRefusal
-from dnslb.model.dns.records import Change, Plan, RRsetKey
+from dnslb.model.dns.records import Plan, RRsetChange, RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.providers import features
 from tests.patience import WAIT_TIMEOUT_S
@@ -167,7 +167,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
         while not (reading := await provider.read(ZONE, NAMES)).needs_test_write:
             await listener.wait_for_change()
         (rrset,) = reading.rrsets.values()
-        change = Change(rrset.key, rrset, rrset, "a test", "configuration", is_renewal=True)
+        change = RRsetChange(rrset.key, rrset, rrset, "a test", "configuration", is_renewal=True)
         await (await provider.prepare(Plan(ZONE, (change,), 1, reading.basis), TOKEN)).send()
         assert zone_file.read_text().startswith(
             original_text.replace("hostmaster 1 ", "hostmaster 2 ")

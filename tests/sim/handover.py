@@ -22,7 +22,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import (
     Capabilities,
@@ -36,7 +36,7 @@ from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from dnslb.model.views.status import ConfigView
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
-ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
+ENDPOINTS = (EndpointSpec(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
 TIMEOUT_S = 20.0
 LEASE_TRANSFER_WAIT_S = 3.2
 """The longest that a leader waits for a hanging write before it passes the lease on."""

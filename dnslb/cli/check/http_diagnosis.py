@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.advice.response_origin import PassingCheck
 from dnslb.model.balancers.auto_checks import is_website_check
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -38,6 +38,6 @@ async def fetch_accepted_response(
     return result if isinstance(result, HttpSuccess) else None
 
 
-def to_passing_check(endpoint: Endpoint, response: HttpSuccess) -> PassingCheck:
+def to_passing_check(endpoint: EndpointSpec, response: HttpSuccess) -> PassingCheck:
     note = None if response.origin_sign == "none" else response.origin_sign
     return PassingCheck(endpoint.address, endpoint.monitor, note, response.status)

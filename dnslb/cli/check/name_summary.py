@@ -7,7 +7,7 @@ from dnslb.api.server_names import server_list
 from dnslb.api.text import join_limited
 from dnslb.model.balancers.auto_checks import website_host
 from dnslb.model.balancers.host_names import SRV
-from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS, Monitor
 from dnslb.model.grouping import group_by
@@ -112,7 +112,7 @@ def _describe_auto_check(monitor: Monitor, host: str) -> str:
     return f"{_shown_path(monitor)} of {website} ({', '.join(notes)})"
 
 
-def _describe_url_check(endpoint: Endpoint, host: str) -> str:
+def _describe_url_check(endpoint: EndpointSpec, host: str) -> str:
     monitor = endpoint.monitor
     target = monitor.host_port
     if monitor.host == endpoint.address:

@@ -28,7 +28,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, PartlyWritten, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import PartlyWritten, Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.net.backoff import Backoff
@@ -391,7 +391,9 @@ class CanaryTest:
         if old_rrset is None and new_rrset is None:
             raise ProviderConflict(f"another writer removed {self._key}")
         msg = "the canary is over" if new_rrset is None else None
-        change = Change(self._key, old_rrset, new_rrset, "a canary", "operator", msg, proxied=False)
+        change = RRsetChange(
+            self._key, old_rrset, new_rrset, "a canary", "operator", msg, proxied=False
+        )
         plan = Plan(self._zone, (change,), token.term, zone_reading.basis)
         start_mono = self._now_mono()
         prepared_write = await self._provider.prepare(plan, token)

@@ -12,7 +12,7 @@ from dnslb.model.balancers.auto_checks import (
     detection_result,
     with_unverified,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import CERTIFICATE_ERROR_KINDS, Reason
 from dnslb.model.checks.monitor import Monitor, Unverified
 from dnslb.sources.prober.result import CheckResult
@@ -33,7 +33,7 @@ class UnverifiedWebsites:
         self._stored_checks = stored_checks
         self._results = results
         self._lbs = [lb for lb in lbs if lb.auto_checks.servers]
-        self._stand_ins: dict[Monitor, Endpoint] = {}
+        self._stand_ins: dict[Monitor, EndpointSpec] = {}
 
     def choose_stand_ins(self) -> dict[Monitor, Monitor]:
         """Return the unverified check to run for each detection check that needs one."""
@@ -77,14 +77,14 @@ class UnverifiedWebsites:
                 self._results[check.monitor] = self._results[stand_in.monitor]
         return warnings
 
-    def _finished_checks(self, lb: LoadBalancer) -> list[Endpoint]:
+    def _finished_checks(self, lb: LoadBalancer) -> list[EndpointSpec]:
         checks = detection_checks(lb.auto_checks.servers)
         return [check for check in checks if check.monitor in self._results]
 
-    def _detection(self, check: Endpoint) -> DetectionResult:
+    def _detection(self, check: EndpointSpec) -> DetectionResult:
         return detection_result(check, self._results[check.monitor].failure)
 
-    def _tolerance(self, lb: LoadBalancer, checks: Sequence[Endpoint]) -> Unverified:
+    def _tolerance(self, lb: LoadBalancer, checks: Sequence[EndpointSpec]) -> Unverified:
         if (stored := self._stored_checks.get(lb.name)) is not None:
             return stored.unverified
         detected = detect_check([self._detection(check) for check in checks])

@@ -61,7 +61,7 @@ from dnslb.errors import DnslbError, ProviderError
 from dnslb.model.dns.readiness import RELOAD_UNTESTED
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import NOT_READY, Status, StatusAlert
+from dnslb.model.views.status import NOT_READY, ControllerStatus, StatusAlert
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
 from dnslb.sources.prober import agent_memory
@@ -152,7 +152,7 @@ def _fail_check(problems: Iterable[_Problem], unplanned: Sequence[str]) -> None:
         raise DnslbError(f"--check failed: {errors[0]}{suffix}")
 
 
-def _unplanned_names(status: Status, config: Config) -> list[str]:
+def _unplanned_names(status: ControllerStatus, config: Config) -> list[str]:
     alerts = (alert_message_with_facts(alert, status.loadbalancers) for alert in status.attention)
     return unplanned_names(config, alerts)
 
@@ -164,7 +164,7 @@ def _describe_unplanned(names: Sequence[str]) -> str:
     )
 
 
-def _check_readiness(status: Status, refusals: list[ProviderFinding]) -> None:
+def _check_readiness(status: ControllerStatus, refusals: list[ProviderFinding]) -> None:
     """Raise `DnslbError` if a name could not fail over. The plan has already shown why."""
     advice = "(see above); fix the cause, then check again with dnslb plan"
     for alert in status.attention:
@@ -283,7 +283,7 @@ def _print_daemon_plan(
     return 2
 
 
-def _plan_locally(config: Config) -> tuple[Status, list[ProviderFinding]]:
+def _plan_locally(config: Config) -> tuple[ControllerStatus, list[ProviderFinding]]:
     """Compute the plan in a temporary dry-run daemon, and return its status and findings."""
     # Warn if other agents vote too. With Raft, an empty list of agents means all voters.
     if config.agents != (config.instance_id,):
@@ -326,7 +326,7 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     )
 
 
-async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFinding]]:
+async def _run_dry_instance(config: Config) -> tuple[ControllerStatus, list[ProviderFinding]]:
     """Run an instance until it has settled, and return its status, the writes that would be
     refused, and notes.
     """
@@ -349,7 +349,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
     return status, [*refusals, *_delay_findings(instance.parts.settings.current, status)]
 
 
-def _delay_findings(settings: Settings, status: Status) -> Iterator[ProviderFinding]:
+def _delay_findings(settings: Settings, status: ControllerStatus) -> Iterator[ProviderFinding]:
     """Yield a note for each change that a running dnslb may delay."""
     for change in _open_changes(status):
         if (lb := settings.by_name.get(change["name"])) is not None:
@@ -379,7 +379,7 @@ async def wait_until_observed(instance: Instance, scope: trio.CancelScope) -> No
     With thousands of names on a server, its first page checks take longer than the timeout.
     """
 
-    def is_observed(status: Status) -> bool:
+    def is_observed(status: ControllerStatus) -> bool:
         if any(lb.awaits_page_checks for lb in status.loadbalancers.values()):
             scope.relative_deadline = OBSERVE_TIMEOUT_S
         return _is_fully_observed(instance.parts.settings.current, status)
@@ -429,7 +429,7 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
     return findings
 
 
-def _is_blocked(status: Status, zone: str, key: RRsetKey) -> bool:
+def _is_blocked(status: ControllerStatus, zone: str, key: RRsetKey) -> bool:
     return zone in status.zones and key in status.zones[zone].blockers
 
 
@@ -448,7 +448,7 @@ async def _find_zone_refusals(
     return []
 
 
-def _is_fully_observed(settings: Settings, status: Status) -> bool:
+def _is_fully_observed(settings: Settings, status: ControllerStatus) -> bool:
     """Return whether all endpoints are checked, and all zones are read or have failed."""
     if _awaits_website_checks(status):
         return False
@@ -459,12 +459,12 @@ def _is_fully_observed(settings: Settings, status: Status) -> bool:
     return status.gate is None and all(name in failing_providers for name in pending_providers)
 
 
-def _awaits_website_checks(status: Status) -> bool:
+def _awaits_website_checks(status: ControllerStatus) -> bool:
     views = status.loadbalancers.values()
     return any(lb.awaits_page_checks or lb.lacks_website_results for lb in views)
 
 
-def _awaits_detection(status: Status) -> bool:
+def _awaits_detection(status: ControllerStatus) -> bool:
     """Return whether a name has results from which auto-detection has yet to conclude anything."""
     alerts = (*status.attention, *status.unlisted_alerts)
     undetectable_names = {alert.subject for alert in alerts if alert.kind == Kind.VISITORS}
@@ -476,7 +476,7 @@ def _awaits_detection(status: Status) -> bool:
     )
 
 
-def is_settled(status: Status) -> bool:
+def is_settled(status: ControllerStatus) -> bool:
     """Return whether the status is final enough to show as a plan.
 
     Every endpoint that passes its check must already count as healthy, unless it has an override.
@@ -499,24 +499,24 @@ def is_settled(status: Status) -> bool:
     )
 
 
-def _unread_names(status: Status) -> set[str]:
+def _unread_names(status: ControllerStatus) -> set[str]:
     """Return the names whose records have not been read, except those that are in no zone."""
     zoneless_names = {alert.subject for alert in status.attention if alert.kind == Kind.NO_ZONE}
     lb_views = status.loadbalancers.values()
     return {lb.name for lb in lb_views if lb.published is None} - zoneless_names
 
 
-def _names_in_failed_zones(status: Status) -> set[str]:
+def _names_in_failed_zones(status: ControllerStatus) -> set[str]:
     """Return the names in zones whose latest read failed."""
     failing_zones = {name for name, zone in status.zones.items() if zone.error}
     return {lb.name for lb in status.loadbalancers.values() if lb.zone in failing_zones}
 
 
-def _open_changes(status: Status) -> list[Change]:
+def _open_changes(status: ControllerStatus) -> list[Change]:
     return [change_message(change) for change in status.changes if change.state in _OPEN_STATES]
 
 
-def _problem_alerts(status: Status) -> list[StatusAlert]:
+def _problem_alerts(status: ControllerStatus) -> list[StatusAlert]:
     """Return the warnings and critical alerts to show alongside the changes."""
     alerts = (a for a in status.attention if a.severity != "info" and a.kind != _DRY_RUN_ALERT_KIND)
     return [alert for alert in alerts if not entry_of(alert.kind).needs_approval]
@@ -526,7 +526,7 @@ def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
     return [finding for finding in findings if finding.level == "error"]
 
 
-def _info_notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
+def _info_notes(status: ControllerStatus, findings: list[ProviderFinding]) -> list[str]:
     """Return informational notes, which do not affect the exit code."""
     subjects_by_note: dict[str, list[str]] = {}
     for finding in findings:
@@ -541,12 +541,14 @@ def _print_notes(notes: list[str]) -> None:
         print(f"info: {note}")
 
 
-def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Problem]:
+def _all_problems(status: ControllerStatus, refusals: list[ProviderFinding]) -> list[_Problem]:
     alerts = ((alert.severity, alert.subject, alert.sentence) for alert in _problem_alerts(status))
     return [*alerts, *(("critical", error.subject, error.sentence) for error in _errors(refusals))]
 
 
-def _print_plan_json(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
+def _print_plan_json(
+    status: ControllerStatus, refusals: list[ProviderFinding], config: Config
+) -> int:
     problems = _all_problems(status, refusals)
     unread_names = sorted(_unread_names(status) | _names_in_failed_zones(status))
     unplanned = _unplanned_names(status, config)
@@ -581,7 +583,11 @@ def _print_json(
 
 
 def _print_plan(
-    status: Status, refusals: list[ProviderFinding], config: Config, *, folds_alerts: bool = False
+    status: ControllerStatus,
+    refusals: list[ProviderFinding],
+    config: Config,
+    *,
+    folds_alerts: bool = False,
 ) -> int:
     open_changes = _open_changes(status)
     _print_problems(status, refusals, config, should_fold=folds_alerts)
@@ -610,7 +616,7 @@ def _print_plan(
     return 2
 
 
-def _find_blocker(status: Status, error_zones: Collection[str], change: Change) -> str:
+def _find_blocker(status: ControllerStatus, error_zones: Collection[str], change: Change) -> str:
     """Return the name or zone whose problem blocks a change, or ""."""
     if _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"])):
         return change["name"]
@@ -618,7 +624,7 @@ def _find_blocker(status: Status, error_zones: Collection[str], change: Change) 
 
 
 def _print_problems(
-    status: Status, refusals: list[ProviderFinding], config: Config, *, should_fold: bool
+    status: ControllerStatus, refusals: list[ProviderFinding], config: Config, *, should_fold: bool
 ) -> None:
     # These were already printed as warnings about the configuration.
     printed_keys = {(warning.kind, name) for name, warning in find_pitfalls(config.loadbalancers)}

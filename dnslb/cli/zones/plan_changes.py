@@ -10,7 +10,7 @@ from dnslb.api.messages import Change
 from dnslb.api.server_names import server_labels
 from dnslb.api.text import join_limited, plural
 from dnslb.model.grouping import group_by
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 FOLDED_NAMES_MIN = 4
 NAMES_SHOWN_MAX = 3
@@ -59,7 +59,7 @@ def _body_lines(change: Change, server_by_address: Mapping[str, str]) -> Iterato
     yield f"  {prefix}{without_dry_run(change['reason'])}"
 
 
-def unhealthy_lines(status: Status, *, should_fold: bool) -> Iterator[str]:
+def unhealthy_lines(status: ControllerStatus, *, should_fold: bool) -> Iterator[str]:
     """Yield the unhealthy endpoints with the reason for each."""
     lbs = (lb for lb in status.loadbalancers.values() if lb.healthy_count < lb.total)
     pairs = [(lb.name, view) for lb in lbs for view in lb.endpoints if not view.counts_as_healthy]

@@ -9,8 +9,8 @@ from dnslb.config.tables.table_keys import LB_KEYS, Cname
 from dnslb.discovery.kubernetes.source_url import K8S
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import (
-    Endpoint,
     EndpointSource,
+    EndpointSpec,
     LoadBalancer,
     cname_endpoint,
 )
@@ -45,8 +45,10 @@ def find_errors(
 
 
 def read_endpoint(
-    name: str, raw_endpoint: object, parse_endpoint: Callable[[object], Endpoint | EndpointSource]
-) -> Endpoint:
+    name: str,
+    raw_endpoint: object,
+    parse_endpoint: Callable[[object], EndpointSpec | EndpointSource],
+) -> EndpointSpec:
     """Parse one endpoint of the CNAME load balancer ``name``, or raise `InvalidValue`.
 
     ``parse_endpoint`` parses an endpoint of a load balancer that publishes addresses.

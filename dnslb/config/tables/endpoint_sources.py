@@ -8,7 +8,7 @@ from dnslb.config.syntax.errors import describe_value
 from dnslb.discovery.kubernetes.source_url import K8S, read_url
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.host_names import SRV, normalize_host_name
-from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
+from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, EndpointSpec
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 
 SOURCES_MAX = 20
@@ -36,7 +36,7 @@ def read_sources(
     """Parse the value of ``endpoints-from``, or with ``for_names`` that of ``from``, into sources.
 
     ``plain`` and ``http`` are the `Monitor` options for TCP and HTTP checks, and ``options`` are
-    the `Endpoint` options. Raises `InvalidValue`.
+    the `EndpointSpec` options. Raises `InvalidValue`.
     """
     texts = raw_value if isinstance(raw_value, list) else [raw_value]
     expected_text = EXPECTED_NAME_SOURCE if for_names else EXPECTED_SOURCE
@@ -62,10 +62,10 @@ def _read_source(
     *,
     for_names: bool,
 ) -> EndpointSource:
-    def template(protocol: str, path: str = "", port: int = 1) -> Endpoint:
+    def template(protocol: str, path: str = "", port: int = 1) -> EndpointSpec:
         check_options = http_options if protocol in HTTP_PROTOCOLS else tcp_options
         monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **check_options)
-        return Endpoint(monitor, ANY_ADDRESS, **endpoint_options)
+        return EndpointSpec(monitor, ANY_ADDRESS, **endpoint_options)
 
     if isinstance(text, str) and text.startswith(K8S):
         if len(text) > SOURCE_LENGTH_MAX:

@@ -17,7 +17,7 @@ from dnslb.config.tables.table_keys import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NameTable
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.cname import CNAME
 from dnslb.model.names import is_within, lookup_by_zone, to_name
 
@@ -96,7 +96,7 @@ def _parse_domain(key: str, table: dict[str, object]) -> str:
 def _with_confined_credentials(template: LoadBalancer) -> LoadBalancer:
     """Return a template whose checks a team cannot redirect to any port with their credentials."""
 
-    def confine(endpoint: Endpoint) -> Endpoint:
+    def confine(endpoint: EndpointSpec) -> EndpointSpec:
         if endpoint.monitor.http is None:
             return endpoint
         options = replace(endpoint.monitor.http, confines_credentials=True)

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, rtype_of
 from dnslb.model.grouping import group_by
 
 
@@ -14,13 +14,15 @@ class _IneffectiveStandby(NamedTuple):
     primary: str
     priority: int
     """The priority of that check."""
-    preferred: Endpoint
+    preferred: EndpointSpec
     """The server's endpoint that has a better priority."""
     is_last_resort: bool
     """Whether that check also ranks behind another on the primary, and may only order fallbacks."""
 
 
-def inherited_priorities(lb: LoadBalancer, unranked: Collection[Endpoint]) -> dict[Endpoint, int]:
+def inherited_priorities(
+    lb: LoadBalancer, unranked: Collection[EndpointSpec]
+) -> dict[EndpointSpec, int]:
     """Return the priority of its standby for each of the endpoints that set none, ``unranked``."""
     priority_by_server: dict[str, int] = {}
     for standby in _ineffective_standbys(lb):
@@ -66,11 +68,13 @@ def _ineffective_standbys(lb: LoadBalancer) -> Iterator[_IneffectiveStandby]:
                 )
 
 
-def _first_by_server(lb: LoadBalancer, endpoints: Iterable[Endpoint]) -> dict[str, Endpoint]:
+def _first_by_server(
+    lb: LoadBalancer, endpoints: Iterable[EndpointSpec]
+) -> dict[str, EndpointSpec]:
     groups = group_by(endpoints, lambda e: lb.server_by_address.get(e.address, e.address))
     return {server: group[0] for server, group in groups.items()}
 
 
-def _check_without_address(endpoint: Endpoint) -> tuple[str, int, str, str]:
+def _check_without_address(endpoint: EndpointSpec) -> tuple[str, int, str, str]:
     monitor = endpoint.monitor
     return monitor.scheme, monitor.port, monitor.path, rtype_of(endpoint.address)

@@ -439,7 +439,7 @@ class PolicyKeys:
 
 
 class EndpointDefaultKeys:
-    """Keys that give defaults for all endpoints; they set fields of `Endpoint`."""
+    """Keys that give defaults for all endpoints; they set fields of `EndpointSpec`."""
 
     site = LbKey(
         "site",

@@ -10,7 +10,7 @@ from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.names import parse_qualified_name
-from dnslb.model.views.status import LogEntry, Status
+from dnslb.model.views.status import ControllerStatus, LogEntry
 
 _NO_JOURNAL_WARNING = (
     "the journal (event history on disk) is disabled on this instance, so only recent events are "
@@ -34,14 +34,14 @@ async def query_log(
     return HistoryResult([e for e in entries if not kinds or e.kind in kinds], _NO_JOURNAL_WARNING)
 
 
-def selected_addresses(subject: str, status: Status) -> set[str]:
+def selected_addresses(subject: str, status: ControllerStatus) -> set[str]:
     """Return the servers that an argument selects, including an address that has been removed."""
     selector = normalize_selector(subject)
     views = (view for lb in status.loadbalancers.values() for view in lb.endpoints)
     return {selector, *(view.endpoint.address for view in views if view.matches_selector(selector))}
 
 
-def event_filter(subject: str, status: Status) -> EventFilter:
+def event_filter(subject: str, status: ControllerStatus) -> EventFilter:
     """Return a test for the events that mention a name or a server.
 
     A summary lists its names in a field. If they are not known, as in the journal of 0.7.0, a name

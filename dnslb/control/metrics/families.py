@@ -48,9 +48,9 @@ from dnslb.model.views.status import (
     SEVERITIES,
     AgentView,
     ChangeState,
+    ControllerStatus,
     LoadBalancerState,
     LoadBalancerView,
-    Status,
     StatusAlert,
     ZoneView,
 )
@@ -151,7 +151,7 @@ LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unkn
 CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
 DNS_ERROR_COUNTER_NAMES = ("read_failures", "write_failures")
 ERROR_COUNTER_NAMES = ("commit_failures", "frozen")
-"""The names of the error counters in `Status.counters`.
+"""The names of the error counters in `ControllerStatus.counters`.
 
 A counter can be split by label; each part then has the key ``name:LABEL``.
 """
@@ -186,7 +186,7 @@ class _ProcessScrape:
 class _Scrape(_ProcessScrape):
     """The inputs for one scrape of a daemon's metrics."""
 
-    status: Status
+    status: ControllerStatus
     cluster: ClusterView
     build: BuildInfo
     now: Now
@@ -256,7 +256,7 @@ def _counter[S: _ProcessScrape](
 
 
 def collect_metrics(
-    status: Status,
+    status: ControllerStatus,
     cluster: ClusterView,
     counters: Counters,
     build: BuildInfo,
@@ -349,7 +349,7 @@ def _health_state_counts(scrape: _Scrape) -> dict[str, float] | None:
     return None if counts is None else {state: counts.get(state, 0) for state in VOTE_STATES}
 
 
-def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
+def _alerts_without_outages(status: ControllerStatus) -> Iterator[StatusAlert]:
     """Return all alerts except those of the kind "outage", which only summarize other alerts."""
     return (alert for alert in status.attention if alert.kind != OUTAGE)
 

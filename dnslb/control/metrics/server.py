@@ -15,7 +15,7 @@ from dnslb.control.metrics.families import BuildInfo, Counters, agent_metrics, c
 from dnslb.control.metrics.servers import ServerFiguresCache
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import Lease
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import Handler, Response, Router, ServerRequest
 from dnslb.net.http.server_connection import HttpLimits
@@ -37,7 +37,7 @@ type ReadyCheck = Callable[[], str | None]
 
 
 def make_handler(
-    status: Observable[Status],
+    status: Observable[ControllerStatus],
     get_lease: Callable[[], Lease | None],
     cluster: Callable[[], ClusterView],
     counters: Counters,

@@ -12,7 +12,7 @@ from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.servers import SORT_KEYS, ServerUse, summarize_server
 from dnslb.control.servers import server_use, unstable_alerts
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 
 SERVERS_MAX = 500
 _ENDPOINT_STATES = ("up", "down", "unknown", "drained", "spare")
@@ -38,7 +38,7 @@ class ServerFiguresCache:
         self._inputs: object = None
         self._figures = NO_SERVERS
 
-    async def get(self, status: Status) -> ServerFigures:
+    async def get(self, status: ControllerStatus) -> ServerFigures:
         if not status.has_all_names:
             return NO_SERVERS
         # Views compare by identity.
@@ -73,7 +73,7 @@ async def _compute_figures(
     return ServerFigures({s["address"].removesuffix("."): s for s in kept}, endpoint_counts)
 
 
-def unavailable_servers(status: Status) -> dict[tuple[str, str], int]:
+def unavailable_servers(status: ControllerStatus) -> dict[tuple[str, str], int]:
     """Return 1 for each server that is down, drained or forced down, by server and state.
 
     Beyond `SERVERS_MAX`, those in the most load balancers are kept. Ties are broken by name, so

@@ -5,7 +5,7 @@ from functools import cached_property
 
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.names import is_ip_address
-from dnslb.model.views.status import OUTAGE, ChangeView, Status, StatusAlert
+from dnslb.model.views.status import OUTAGE, ChangeView, ControllerStatus, StatusAlert
 
 ADDRESSES_MAX = 10
 
@@ -19,7 +19,7 @@ def _reports_failed_addresses(alert: StatusAlert) -> bool:
 class AlertSubjectResolver:
     """Maps each alert in a status to the load balancer and addresses that it concerns."""
 
-    def __init__(self, status: Status) -> None:
+    def __init__(self, status: ControllerStatus) -> None:
         self._status = status
 
     def fields(self, alert: StatusAlert) -> dict[str, str]:

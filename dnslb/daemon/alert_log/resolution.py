@@ -17,7 +17,7 @@ from dnslb.model.views.status import (
     MORE,
     OUTAGE,
     SEVERITIES,
-    Status,
+    ControllerStatus,
     StatusAlert,
 )
 
@@ -33,7 +33,7 @@ class OutageRenameDetector:
         self._keys_by_failures: dict[frozenset[tuple[str, str]], AlertKey] = {}
         self._outage_keys: set[AlertKey] = set()
 
-    def advance(self, status: Status) -> list[tuple[AlertKey, AlertKey]]:
+    def advance(self, status: ControllerStatus) -> list[tuple[AlertKey, AlertKey]]:
         """Return the old and the new key of each outage that was renamed since the last call."""
         outages = [alert for alert in status.attention if alert.kind == OUTAGE]
         old_keys_by_failures = self._keys_by_failures
@@ -50,14 +50,14 @@ class OutageRenameDetector:
         ]
 
 
-def _failures(outage: StatusAlert, status: Status) -> frozenset[tuple[str, str]]:
+def _failures(outage: StatusAlert, status: ControllerStatus) -> frozenset[tuple[str, str]]:
     """Return the name and address of each failure in the load balancers that an outage lists."""
     views = filter(None, map(status.loadbalancers.get, outage.facts.names))
     return frozenset((lb.name, down.address) for lb in views for down in lb.down_addresses)
 
 
 def find_successor(
-    alert: StatusAlert, lb: str | None, older_keys: Container[AlertKey], status: Status
+    alert: StatusAlert, lb: str | None, older_keys: Container[AlertKey], status: ControllerStatus
 ) -> StatusAlert | None:
     """Return the alert that took over from an ended one, or None.
 
@@ -87,7 +87,9 @@ def _topic(alert_kind: str) -> str:
     return entry_of(alert_kind).topic or alert_kind
 
 
-def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
+def still_true_reason(
+    alert: StatusAlert, fields: Mapping[str, str], status: ControllerStatus
+) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
     if entry_of(alert.kind).event == "held" and alert.subject in status.operator.rejections:
         return "the change was rejected"

@@ -30,7 +30,7 @@ from dnslb.incidents.labels import label_of, with_shown_subject
 from dnslb.incidents.problems import failed_addresses
 from dnslb.incidents.resolution import GetClusterReason, unresolved_reason
 from dnslb.model.balancers.discovered_names import table_of
-from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
+from dnslb.model.views.status import MORE, ControllerStatus, Severity, StatusAlert
 from dnslb.net.clock import next_tick
 
 TICK_INTERVAL_S = 1.0
@@ -81,7 +81,7 @@ class AlertLog:
         self._get_unchecked_reason = get_unchecked_reason
         self._throttle = AlertLogThrottle()
         self._outage_renames = OutageRenameDetector()
-        self._status: Status | None = None
+        self._status: ControllerStatus | None = None
         self._logged_alerts: dict[AlertKey, _LoggedAlert] = {}
         self._lease_lost_mono = -math.inf
         self._is_stopping = False
@@ -90,7 +90,7 @@ class AlertLog:
         """Stop logging alerts as resolved, because shutdown clears them without fixing anything."""
         self._is_stopping = True
 
-    def observe(self, status: Status) -> None:
+    def observe(self, status: ControllerStatus) -> None:
         """Log what changed since the previous status. Costs nothing if the alerts are the same."""
         old_status, self._status = self._status, status
         if status.lease is not None:
@@ -107,7 +107,7 @@ class AlertLog:
             if self._status is not None:
                 self._log_changes(self._status)
 
-    def _log_changes(self, status: Status) -> None:
+    def _log_changes(self, status: ControllerStatus) -> None:
         for old_key, new_key in self._outage_renames.advance(status):
             self._rename(old_key, new_key)
         subjects = AlertSubjectResolver(status)
@@ -139,7 +139,7 @@ class AlertLog:
             logged.alert = logged.alert._replace(subject=new_key.subject)
             self._logged_alerts[new_key] = logged
 
-    def _log_ended(self, logged: _LoggedAlert, status: Status) -> None:
+    def _log_ended(self, logged: _LoggedAlert, status: ControllerStatus) -> None:
         """Log that an alert has stopped firing."""
         if self._is_stopping:
             return
@@ -165,7 +165,7 @@ class AlertLog:
                 fields |= _event_fields(alert, subject_fields) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
-    def _unresolved_reason(self, logged: _LoggedAlert, status: Status) -> str:
+    def _unresolved_reason(self, logged: _LoggedAlert, status: ControllerStatus) -> str:
         """Return why an alert that has stopped firing may still be true, or ""."""
         alert = logged.alert
         lb = logged.fields.get("lb", "")
@@ -184,7 +184,9 @@ class AlertLog:
         )
 
 
-def _addresses_of(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> frozenset[str]:
+def _addresses_of(
+    alert: StatusAlert, fields: Mapping[str, str], status: ControllerStatus
+) -> frozenset[str]:
     view = status.loadbalancers.get(fields.get("lb", ""))
     if view is None or alert.kind == Kind.OUTAGE:
         return frozenset(filter(None, fields.get("address", "").split(",")))

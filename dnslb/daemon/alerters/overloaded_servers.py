@@ -15,7 +15,7 @@ from dnslb.api.text import join_limited
 from dnslb.decide.health.recurrence import are_several_servers
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.recurrence import RecentChecks
-from dnslb.model.views.status import AlertFacts, LoadBalancerView, Status
+from dnslb.model.views.status import AlertFacts, ControllerStatus, LoadBalancerView
 from dnslb.ports import Alerts
 
 WINDOW_S = 360.0
@@ -48,7 +48,7 @@ class OverloadAlerter:
         self._alerts = alerts
         self._agent = agent
 
-    def update(self, status: Status, count_by_address: Mapping[str, ErrorCount]) -> None:
+    def update(self, status: ControllerStatus, count_by_address: Mapping[str, ErrorCount]) -> None:
         names = set()
         views = status.loadbalancers.values() if len(count_by_address) > 1 else ()
         for view in views:

@@ -19,9 +19,9 @@ from dnslb.model.state.notified_incidents import Incident, OpenAlert
 from dnslb.model.views.status import (
     NO_FACTS,
     AlertFacts,
+    ControllerStatus,
     RelayedAlerts,
     Severity,
-    Status,
     StatusAlert,
     alert_sort_key,
 )
@@ -105,7 +105,7 @@ class ActiveAlerts:
         old_alert = self._alerts.get(key) or self._relayed_by_key.get(key)
         return self._wall_clock() if old_alert is None else old_alert.since_wall
 
-    def merge_into(self, status: Status) -> Status:
+    def merge_into(self, status: ControllerStatus) -> ControllerStatus:
         """Return ``status`` with the daemon's and the leader's alerts, most urgent first."""
         if self._relayed.is_left_to_other_release:
             status = _without_cluster_alerts(status)
@@ -119,7 +119,7 @@ class ActiveAlerts:
         shared_keys = self._controller_keys.union(k for k in self._alerts if _is_shared(k.kind))
         return [alert for alert in alerts if alert.key in shared_keys]
 
-    def _merge_alerts(self, status: Status) -> None:
+    def _merge_alerts(self, status: ControllerStatus) -> None:
         self._controller_keys = {alert.key for alert in status.attention}
         own = list(status.attention)
         own += (
@@ -133,13 +133,13 @@ class ActiveAlerts:
         self._reported_alerts = None if reported == shown else _sorted_and_linked(reported, status)
 
 
-def _without_cluster_alerts(status: Status) -> Status:
+def _without_cluster_alerts(status: ControllerStatus) -> ControllerStatus:
     """Return the controller's status with only the alerts about this member."""
     attention = tuple(a for a in status.attention if entry_of(a.kind).owner == "member")
     return replace(status, attention=attention, unlisted_alerts=())
 
 
-def _limit_severity(alert: StatusAlert, status: Status) -> StatusAlert:
+def _limit_severity(alert: StatusAlert, status: ControllerStatus) -> StatusAlert:
     """Turn a provider's critical alert about a zone with only released names into a warning."""
     if alert.severity != "critical" or entry_of(alert.kind).scope != "zone":
         return alert
@@ -153,7 +153,9 @@ def _is_shared(kind: str) -> bool:
     return entry.is_shared or entry.scope in _SHARED_SCOPES
 
 
-def _sorted_and_linked(alerts: Iterable[StatusAlert], status: Status) -> tuple[StatusAlert, ...]:
+def _sorted_and_linked(
+    alerts: Iterable[StatusAlert], status: ControllerStatus
+) -> tuple[StatusAlert, ...]:
     return tuple(link_to_root_causes(sorted(alerts, key=alert_sort_key), status.zones))
 
 

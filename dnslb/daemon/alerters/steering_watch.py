@@ -23,7 +23,7 @@ from dnslb.model.steering import (
     SteeringProbe,
     SteeringWrite,
 )
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.views.steered_pools import PoolLookup
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Observable, Verifier
@@ -45,7 +45,7 @@ class SteeringWatch:
     def __init__(
         self,
         names: Sequence[SteeredName],
-        status: Observable[Status],
+        status: Observable[ControllerStatus],
         verifiers: Mapping[str, Verifier],
         clock: Clock,
         alerts: Alerts,

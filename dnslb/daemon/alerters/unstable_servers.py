@@ -29,7 +29,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.recurrence import RecentChecks, RepeatedFailures
-from dnslb.model.views.status import AlertFacts, LoadBalancerView, Status
+from dnslb.model.views.status import AlertFacts, ControllerStatus, LoadBalancerView
 from dnslb.ports import Alerts
 
 UPDATE_INTERVAL_S = 5.0
@@ -73,7 +73,7 @@ class UnstableServerAlerter:
         self._overloads = OverloadAlerter(alerts, agent)
 
     def update(
-        self, status: Status, settings: Settings, histories: CheckHistories | None
+        self, status: ControllerStatus, settings: Settings, histories: CheckHistories | None
     ) -> Iterator[None]:
         """Judge the servers, and yield often. Call this every `UPDATE_INTERVAL_S`."""
         by_server: dict[str, _Evidence] = defaultdict(_Evidence)
@@ -101,7 +101,11 @@ class UnstableServerAlerter:
             self._raise_alerts(server, {a: by_server[a] for a in addresses}, status, settings)
 
     def _judge_port(
-        self, monitors: list[Monitor], status: Status, settings: Settings, histories: CheckHistories
+        self,
+        monitors: list[Monitor],
+        status: ControllerStatus,
+        settings: Settings,
+        histories: CheckHistories,
     ) -> Iterator[tuple[_Use, ErrorRate]]:
         """Yield the endpoints whose checks fail too often, if they are or were in DNS."""
         if not high_error_rates(monitors, histories.recent_checks, is_reported=True):
@@ -121,7 +125,11 @@ class UnstableServerAlerter:
                     yield use, rate
 
     def _raise_alerts(
-        self, server: str, by_address: Mapping[str, _Evidence], status: Status, settings: Settings
+        self,
+        server: str,
+        by_address: Mapping[str, _Evidence],
+        status: ControllerStatus,
+        settings: Settings,
     ) -> None:
         """Give each unstable address of a server the same alert, which views then show once."""
         evidence = _Evidence()
@@ -190,7 +198,7 @@ def _suspect_ports(histories: CheckHistories, settings: Settings) -> Iterator[li
             yield monitors
 
 
-def _uses(monitor: Monitor, status: Status, settings: Settings) -> Iterator[_Use]:
+def _uses(monitor: Monitor, status: ControllerStatus, settings: Settings) -> Iterator[_Use]:
     """Yield a check's endpoints, except those that are overridden or cordoned."""
     for lb in settings.loadbalancers_by_monitor.get(monitor, ()):
         if lb.name not in status.loadbalancers:

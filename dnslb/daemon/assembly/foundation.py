@@ -15,7 +15,7 @@ from dnslb.decide.events_and_actions import (
     Event,
 )
 from dnslb.election.interfaces import EventRecorder
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 
@@ -31,7 +31,7 @@ class Foundation:
     write_gate: WriteGate
     coordinator: Coordinator
     dispatcher: ZoneDispatcher
-    status: Watchable[Status]
+    status: Watchable[ControllerStatus]
     post_event: Callable[[Event], None]
     """Queues an event for the controller."""
     record_event: EventRecorder

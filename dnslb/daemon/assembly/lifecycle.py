@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 
 @dataclass(slots=True)
@@ -20,7 +20,7 @@ class Lifecycle:
     has_evaluated_names: bool = False
     """Whether a status has had every name. Names that are added later do not reset it."""
 
-    def observe_status(self, status: Status) -> None:
+    def observe_status(self, status: ControllerStatus) -> None:
         if status.is_state_loaded and status.has_all_names:
             self.has_evaluated_names = True
 

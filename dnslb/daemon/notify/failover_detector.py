@@ -18,7 +18,7 @@ from typing import Literal, NamedTuple
 from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
-from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
+from dnslb.model.views.status import ChangeView, ControllerStatus, LoadBalancerView
 
 GRACE_S = 60.0
 """How long a server may take to start after its drain has ended."""
@@ -165,7 +165,7 @@ class FailoverDetector:
 
     def __init__(self) -> None:
         self._states: dict[str, _NameState] = {}
-        self._status: Status | None = None
+        self._status: ControllerStatus | None = None
         self._seen_keys: set[tuple[str, float | None]] = set()
         self._restored_drains: dict[str, dict[str, float]] = {}
 
@@ -182,7 +182,7 @@ class FailoverDetector:
         """Continue an earlier process's `ended_drains`, once the status has the stored state."""
         self._restored_drains = ended_drains
 
-    def observe(self, status: Status) -> list[Failover]:
+    def observe(self, status: ControllerStatus) -> list[Failover]:
         """Return the new changes. Call this for every status, because some appear in only one.
 
         A status lists only this instance's own writes, so the lease does not matter.
@@ -223,7 +223,7 @@ class FailoverDetector:
                 del self._states[name]
         return _with_causes(failovers, status)
 
-    def _continue_restored_drains(self, status: Status) -> None:
+    def _continue_restored_drains(self, status: ControllerStatus) -> None:
         for name, ended_mono in self._restored_drains.items():
             if (view := status.loadbalancers.get(name)) is not None:
                 state = self._states.setdefault(name, _NameState())
@@ -231,7 +231,7 @@ class FailoverDetector:
                 state.update(view, view, status.at)
         self._restored_drains = {}
 
-    def _update_states(self, status: Status) -> None:
+    def _update_states(self, status: ControllerStatus) -> None:
         old_views = self._status.loadbalancers if self._status else {}
         self._status = status
         names = replaced_keys(old_views, status.loadbalancers)
@@ -262,7 +262,7 @@ def _successors(old: LoadBalancerView, view: LoadBalancerView) -> dict[str, set[
     }
 
 
-def _with_causes(failovers: list[Failover], status: Status) -> list[Failover]:
+def _with_causes(failovers: list[Failover], status: ControllerStatus) -> list[Failover]:
     """Add each failure's cause. Endpoint views are costly, so one name's stands for the others."""
     views = status.loadbalancers
     failures = [move for failover in failovers for move in failover.moves if move.is_failure]

@@ -10,13 +10,13 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.sanitize_text import truncate
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 _CAUSE_LENGTH_MAX = 60
 _FAMILY_BY_RTYPE = {"A": "IPv4", "AAAA": "IPv6"}
 
 
-def server_lines(moves: Sequence[Move], status: Status) -> list[str]:
+def server_lines(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
     """Return a line for each kind of move that ``moves`` has."""
     lines = []
     if withdrawals := [move for move in moves if move.kind == "withdrawn"]:
@@ -41,7 +41,7 @@ def server_lines(moves: Sequence[Move], status: Status) -> list[str]:
     return lines
 
 
-def name_lines(moves: Sequence[Move], status: Status) -> list[str]:
+def name_lines(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
     """Return the lines that list the names, and the standbys that have taken over."""
     lines = []
     if len(names := _names(moves)) > 1:
@@ -58,7 +58,9 @@ def failure_verb(failures: Sequence[Move]) -> str:
     return "failed earlier" if all(move.was_last_resort for move in failures) else "failed"
 
 
-def describe_return(returns: Sequence[Move], status: Status, family_note: str = "") -> str:
+def describe_return(
+    returns: Sequence[Move], status: ControllerStatus, family_note: str = ""
+) -> str:
     """Say where recovered addresses are now, such as "back in 3 names"."""
     views = status.loadbalancers
     cause = describe_cause(returns)
@@ -76,7 +78,7 @@ def describe_return(returns: Sequence[Move], status: Status, family_note: str = 
     return text
 
 
-def _names_without(returns: Sequence[Move], status: Status) -> set[str]:
+def _names_without(returns: Sequence[Move], status: ControllerStatus) -> set[str]:
     """Return the other names from which a failure still keeps one of the recovered addresses."""
     addresses = {move.address for move in returns}
     views = (view for view in status.loadbalancers.values() if view.published is not None)
@@ -84,7 +86,7 @@ def _names_without(returns: Sequence[Move], status: Status) -> set[str]:
     return names.difference(move.name for move in returns)
 
 
-def _labels(moves: Sequence[Move], status: Status) -> list[str]:
+def _labels(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
     addresses = sorted({move.address for move in moves}, key=lambda one: (rtype_of(one), one))
     return server_labels(addresses, status.server_by_address)
 
@@ -102,7 +104,7 @@ def describe_names(names: Collection[str]) -> str:
     return min(names) if len(names) == 1 else plural(len(names), "name", grouped=True)
 
 
-def _describe_outcome(withdrawals: Sequence[Move], status: Status, absence: str) -> str:
+def _describe_outcome(withdrawals: Sequence[Move], status: ControllerStatus, absence: str) -> str:
     """Say where the addresses are now, because a name that has gone down may take them back."""
     withdrawn = []
     kept = []
@@ -140,7 +142,7 @@ def _brief_cause(cause: Reason) -> str:
     return truncate(str(cause), _CAUSE_LENGTH_MAX)
 
 
-def _describe_remainder(withdrawals: Sequence[Move], status: Status) -> str:
+def _describe_remainder(withdrawals: Sequence[Move], status: ControllerStatus) -> str:
     """Say what the worst of the RRsets has now. An IPv6 address is no use to an IPv4 client."""
     counts: dict[RRsetKey, int] = {}
     has_failed_address = False

@@ -18,7 +18,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.notify.secret_files import SecretRereader
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Observable
@@ -53,7 +53,7 @@ class HeartbeatSender:
         self,
         config: NotifyConfig | None,
         clock: Clock,
-        status: Observable[Status],
+        status: Observable[ControllerStatus],
         *,
         may_write: Callable[[], bool],
         is_stable: Callable[[], bool],

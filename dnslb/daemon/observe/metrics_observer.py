@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dnslb.control.metrics.families import Counters
 from dnslb.decide.events_and_actions import Event, LoopStalled, PublicationChecked, WriteEnded
 from dnslb.model.dns.records import WriteReceipt
-from dnslb.model.views.status import ChangeView, Status
+from dnslb.model.views.status import ChangeView, ControllerStatus
 
 
 class MetricsObserver:
@@ -29,7 +29,7 @@ class MetricsObserver:
             case _:
                 pass
 
-    def record_status(self, status: Status) -> None:
+    def record_status(self, status: ControllerStatus) -> None:
         writes = [] if status.changes is self._changes else [*self._collect_applied(status.changes)]
         for change in writes:
             if change.decided_to_applied_s is not None:

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.system.replaced_files import FileSignature, ReplacementWarning, file_signatures
 from dnslb.ports import Observable
 
@@ -25,7 +25,7 @@ class CredentialWatch:
     """Polls the providers' credential files."""
 
     def __init__(
-        self, config: Config, status: Observable[Status], end_backoff: Callable[[], None]
+        self, config: Config, status: Observable[ControllerStatus], end_backoff: Callable[[], None]
     ) -> None:
         self._status = status
         self._end_backoff = end_backoff
@@ -71,5 +71,5 @@ class CredentialWatch:
         self._signatures = signatures
 
 
-def _has_provider_error(status: Status) -> bool:
+def _has_provider_error(status: ControllerStatus) -> bool:
     return any(alert.facts.provider_error for alert in status.attention)

@@ -92,7 +92,7 @@ class MonitorListWorker:
             self._publish_scope.cancel()
 
     def set_writer(self, is_writer: bool) -> None:
-        """Follow `Status.is_writer`. The next writer raises its own alerts."""
+        """Follow `ControllerStatus.is_writer`. The next writer raises its own alerts."""
         if self._is_writer and not is_writer:
             self._end_failures()
             self._end_conflict()

@@ -18,7 +18,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderError
 from dnslb.model.names import plain_name
 from dnslb.model.steering import SteeredName
-from dnslb.model.views.status import Status, ZoneView
+from dnslb.model.views.status import ControllerStatus, ZoneView
 from dnslb.model.views.steered_pools import PoolLookup
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
@@ -95,7 +95,7 @@ class RecordComparer:
 
     def __init__(
         self,
-        status: Observable[Status],
+        status: Observable[ControllerStatus],
         bundles: Mapping[str, ProviderBundle],
         scan_slot: ScanSlot,
         clock: Clock,

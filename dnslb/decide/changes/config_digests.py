@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
-from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.balancers.paced_urls import as_configured
 from dnslb.model.cname import CNAME
 from dnslb.model.fingerprint import digest_of
@@ -25,7 +25,7 @@ def mixed_digest(first_digest: str, second_digest: str) -> str:
     return _digest(first_digest, second_digest).hex()
 
 
-def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
+def _priorities(endpoints: Iterable[EndpointSpec]) -> dict[str, object]:
     """Map each address to its priority or, if it has several, to (priority, monitor id) pairs."""
     by_address: dict[str, set[tuple[int, str]]] = {}
     for endpoint in endpoints:
@@ -36,7 +36,9 @@ def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
     }
 
 
-def _check_ids_by_address(lb: LoadBalancer, endpoints: Iterable[Endpoint]) -> dict[str, list[str]]:
+def _check_ids_by_address(
+    lb: LoadBalancer, endpoints: Iterable[EndpointSpec]
+) -> dict[str, list[str]]:
     """Return what identifies the checks of each address: their ids, and the ``options-path``."""
     ids_by_address = group_pairs((endpoint.address, endpoint.monitor.id) for endpoint in endpoints)
     if lb.auto_checks.options_path:
@@ -76,7 +78,7 @@ def deletion_digests(settings: Settings) -> dict[str, bytes]:
     return {table_key(lb): _digest(t.delete_after_s) for t in tables for lb in t.templates}
 
 
-def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
+def _configured_endpoints(lb: LoadBalancer) -> tuple[EndpointSpec, ...]:
     """Return the endpoints as configured, without discovered ones or auto-detected checks."""
     endpoints = tuple(map(as_configured, lb.endpoints[: len(lb.endpoints) - len(lb.found)]))
     if not lb.auto_checks.servers:

@@ -10,7 +10,7 @@ from dnslb.decide.state.discovered import DiscoveryTracker
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
-from dnslb.decide.status.event_log import EventLog
+from dnslb.decide.status.pass_log import PassLog
 from dnslb.decide.status.plan_text import describe_reason, explain_update
 from dnslb.decide.status.write_log import WriteLogger
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
@@ -32,7 +32,7 @@ class Stages:
         self.contested = ContestedNames(zones)
         self.store = store = StoreClient()
         self.gate = StartupGate()
-        self.log = EventLog()
+        self.log = PassLog()
         presenter = BalancerPresenter(zones, store, self.log)
         self.balancers = BalancerSet(self.agents, zones, store, presenter)
         self.history = ChangeHistory(self.balancers.failure_duration_s, zones.replica_cache_s)

@@ -29,7 +29,7 @@ from typing import Literal
 from dnslb.decide.health.recoveries import Recoveries
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.auto_checks import detection_result
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import without_schedule
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
@@ -303,7 +303,7 @@ def _confirm(
 
 
 def _note_failed_checks(
-    clocks: Mapping[str, FailureClock], endpoints: Sequence[Endpoint], states: Sequence[int]
+    clocks: Mapping[str, FailureClock], endpoints: Sequence[EndpointSpec], states: Sequence[int]
 ) -> None:
     for endpoint, state in zip(endpoints, states, strict=True):
         if state == DOWN and endpoint.address in clocks:
@@ -348,7 +348,7 @@ def counted_states(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -
     return bytes(UNKNOWN if state == DOWN and e in excused else state for e, _, state in checks)
 
 
-def may_be_accepted(detection_check: Endpoint, index: int, votes: VoteTally) -> bool:
+def may_be_accepted(detection_check: EndpointSpec, index: int, votes: VoteTally) -> bool:
     """Return whether a detection check lacks a failure, or has one that detection may accept."""
     if votes.states[index] != DOWN:
         return True
@@ -381,7 +381,7 @@ def states_for_clocks(
     )
 
 
-def address_states(endpoints: Sequence[Endpoint], states: Sequence[int]) -> dict[str, int]:
+def address_states(endpoints: Sequence[EndpointSpec], states: Sequence[int]) -> dict[str, int]:
     """Return the majority's vote on each address, given that on each of ``endpoints``.
 
     An address is up if all checks of one priority pass, and down if a check of each one fails.

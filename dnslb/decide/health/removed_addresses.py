@@ -21,7 +21,7 @@ from dataclasses import replace
 
 from dnslb.decide.health.failure_clocks import FailureClock, address_states
 from dnslb.decide.health.votes import VoteTally
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, rtype_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP
 
@@ -49,7 +49,7 @@ def with_removed_endpoints(
 
 def removed_endpoints(
     lb: LoadBalancer, old_lb: LoadBalancer, owned_values: Collection[str]
-) -> tuple[Endpoint, ...]:
+) -> tuple[EndpointSpec, ...]:
     """Return the checks for the addresses in ``owned_values`` that ``lb`` no longer lists.
 
     An address keeps the checks that it had in ``old_lb``. If it had none, as after a restart, it
@@ -58,7 +58,7 @@ def removed_endpoints(
     removed_addresses = set(owned_values).difference(lb.addresses, lb.policy.fallback)
     if not removed_addresses:
         return ()
-    by_address: dict[str, list[Endpoint]] = {}
+    by_address: dict[str, list[EndpointSpec]] = {}
     for endpoint in (*old_lb.endpoints, *old_lb.removed):
         if endpoint.address in removed_addresses and not old_lb.auto_checks.is_unproven(
             endpoint.address
@@ -73,7 +73,7 @@ def removed_endpoints(
     )
 
 
-def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
+def _template_endpoints(lb: LoadBalancer) -> list[EndpointSpec]:
     """Return the endpoints of one address of the best priority whose checks could suit another."""
     templates = (template for source in lb.missing for template in source.patterns)
     best_priority = min((endpoint.priority for endpoint in (*lb.endpoints, *templates)), default=0)
@@ -87,10 +87,12 @@ def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     return [endpoint for endpoint in candidates if endpoint.address == candidates[0].address]
 
 
-def _copy_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
+def _copy_checks(templates: list[EndpointSpec], address: str) -> Iterator[EndpointSpec]:
     for source in templates:
         cname = source.monitor.cname and replace(source.monitor.cname, target=address)
-        yield Endpoint(replace(source.monitor, host=address, cname=cname), address, source.priority)
+        yield EndpointSpec(
+            replace(source.monitor, host=address, cname=cname), address, source.priority
+        )
 
 
 class RemovedAddressTracker:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import SelectionInput
-from dnslb.decide.selection.result import DesiredAddresses, Why
+from dnslb.decide.selection.result import DesiredAddresses, RuleEffect
 
 PRIMARY_WAIT_S = 10.0
 """The longest time for which a name waits for the first health state of a preferred endpoint."""
@@ -57,7 +57,7 @@ def wait_for_primary(
     if selection.mirrors_dns or not primaries:
         return selection
     unchanged = DesiredAddresses(lb.dns_addrs or (), "unknown")
-    unchanged = unchanged.because(Why.AWAITING_PRIMARY, primaries)
+    unchanged = unchanged.because(RuleEffect.AWAITING_PRIMARY, primaries)
     if _is_skipped_for_a_moment(lb, primaries):
         return unchanged
     if first_publication is not None and not any(c.is_in_dns for c in lb.candidates):

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
 
@@ -23,7 +23,9 @@ def find_pause(
     return None
 
 
-def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
+def find_override(
+    operator_state: OperatorState, lb: str, endpoint: EndpointSpec
+) -> Override | None:
     """Return the override that applies to an endpoint, or None.
 
     A drain or force-down whose check is gone applies to every endpoint with its address, and the

@@ -17,7 +17,7 @@ from dnslb.decide.health.failure_clocks import may_be_accepted
 from dnslb.decide.health.port_health import HostPort
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.auto_checks import detection_result, is_infrequent_page_check
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import DOWN, UP
@@ -47,7 +47,7 @@ def find_presumed_working(
 
 def find_failures(
     health: BalancerHealth, tally: VoteTally, presumed_ports: Collection[HostPort]
-) -> Mapping[Endpoint, int]:
+) -> Mapping[EndpointSpec, int]:
     """Return the detection checks of the addresses that are down.
 
     Each comes with the index of the monitor that shows its failure.
@@ -60,7 +60,7 @@ def find_failures(
     tally = health.counted_votes(tally)
     auto_checks = health.lb.auto_checks
     index_of = tally.details.monitors.index_of
-    failures: dict[Endpoint, int] = {}
+    failures: dict[EndpointSpec, int] = {}
     for address, checks in group_by(auto_checks.checks, lambda check: check.address).items():
         if address in health.presumed_working or rtype_of(address) not in working_rtypes:
             continue
@@ -76,7 +76,9 @@ def find_failures(
     return failures
 
 
-def _with_telling_failure(indexes: Mapping[Endpoint, int], tally: VoteTally) -> dict[Endpoint, int]:
+def _with_telling_failure(
+    indexes: Mapping[EndpointSpec, int], tally: VoteTally
+) -> dict[EndpointSpec, int]:
     """Let another failure replace a refused connection, since the server may not use that port."""
     refused = {
         index
@@ -105,7 +107,7 @@ def _followed_monitor(
     return substitute if substitute is not None and is_unchecked else monitor
 
 
-def _fails_for_clients(check: Endpoint, index: int, tally: VoteTally) -> bool:
+def _fails_for_clients(check: EndpointSpec, index: int, tally: VoteTally) -> bool:
     if tally.states[index] != DOWN:
         return False
     reason = tally.details.down_reason(index)

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from dnslb.api import legacy_text
 from dnslb.decide.status.change_history import build_change_view, change_id
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import ChangeView
@@ -54,7 +54,7 @@ def _change_view(
     old_rrset = RRset(key, rrset.ttl, old_values) if old_values else None
     new_rrset = RRset(key, rrset.ttl, addrs) if addrs else None
     description = legacy_text.change_reason(added_values, withdrawn_values, reason)
-    change = Change(key, old_rrset, new_rrset, description, "health")
+    change = RRsetChange(key, old_rrset, new_rrset, description, "health")
     # The writer computed the id from the TTL that it requested, not the one that was stored.
     req = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, addrs) if addrs else None)
     view_id = change_id(rrset.zone, req)

@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from dnslb.model.dns.rate_limit import CallLimits, Cost, RoutineCallBudget
-from dnslb.model.dns.records import Change
+from dnslb.model.dns.records import RRsetChange
 from dnslb.model.state.decision_settings import Settings
 
 _GRANT_LIFETIME_S = 10.0
@@ -187,8 +187,12 @@ class RateLimitPacer:
             provider_budget.budget.spend(Cost(call_count - estimated_calls), now_mono)
 
     def admit_changes(
-        self, zone: str, changes: Sequence[Change], repair_names: Collection[str], now_mono: float
-    ) -> list[Change]:
+        self,
+        zone: str,
+        changes: Sequence[RRsetChange],
+        repair_names: Collection[str],
+        now_mono: float,
+    ) -> list[RRsetChange]:
         """Return those of ``changes`` that the provider's rate limit allows to be written now.
 
         Only changes to the names in ``repair_names``, which revert external edits, can be delayed.
@@ -242,7 +246,7 @@ class RateLimitPacer:
                 provider_budget.budget.spend(Cost(1), now_mono)
 
 
-def _record_count(change: Change) -> int:
+def _record_count(change: RRsetChange) -> int:
     """Return how many records a change may add, remove or rewrite."""
     old_values, new_ips = (rrset.values if rrset else () for rrset in (change.before, change.after))
     return len({*old_values, *new_ips})

@@ -10,16 +10,16 @@ from dataclasses import replace
 from math import ceil
 
 from dnslb.api.legacy_text import change_reason
-from dnslb.model.dns.records import Change, RRset
+from dnslb.model.dns.records import RRset, RRsetChange
 from dnslb.model.explanation import format_explanation
 
-type IsEnough = Callable[[Sequence[Change]], bool]
+type IsEnough = Callable[[Sequence[RRsetChange]], bool]
 """Returns whether a name has enough addresses in DNS after these changes to it."""
 
 
 def reduce_changes(
-    changes: Sequence[Change], refusals: Counter[str], has_enough_addresses: IsEnough
-) -> list[Change]:
+    changes: Sequence[RRsetChange], refusals: Counter[str], has_enough_addresses: IsEnough
+) -> list[RRsetChange]:
     """Return the part of one name's ``changes`` to try next.
 
     ``refusals`` counts the refused writes that added each address. The part has all withdrawals,
@@ -44,14 +44,16 @@ def reduce_changes(
     return [_limit_additions(change, additions) for change in changes]
 
 
-def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str]) -> list[Change]:
+def _nonempty_parts(
+    changes: Sequence[RRsetChange], allowed_addresses: Sequence[str]
+) -> list[RRsetChange]:
     """Return ``changes`` adding only ``allowed_addresses``; none if that empties an RRset."""
     parts = [_limit_additions(change, allowed_addresses) for change in changes]
     parts = [part for part in parts if part.added or part.withdrawals]
     return parts if all(part.after is None or part.after.values for part in parts) else []
 
 
-def _limit_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
+def _limit_additions(change: RRsetChange, allowed_addresses: Sequence[str]) -> RRsetChange:
     """Return ``change`` adding only ``allowed_addresses``. A change of addresses keeps its TTL."""
     if change.after is None:
         return change

@@ -30,7 +30,7 @@ from dnslb.decide.zones.failure_backoff import FailureStreak, backoff_s, extend_
 from dnslb.decide.zones.partial_changes import IsEnough, reduce_changes
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
-from dnslb.model.dns.records import Change, Failure, RRsetKey
+from dnslb.model.dns.records import Failure, RRsetChange, RRsetKey
 
 _FAST_RETRIES_MAX = 2
 """How often a failed attempt is repeated within seconds, before the usual back-off applies."""
@@ -40,7 +40,7 @@ OVERDUE_S = 30.0
 """After this wait, other changes join the failovers, so that flapping cannot starve them."""
 DORMANT_S_MAX = 600.0
 """How long after its last failure a withdrawal may be dormant; longer than any back-off."""
-type _ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
+type _ChangesByUnit = Mapping[RRsetKey, Sequence[RRsetChange]]
 type _AttemptKey = frozenset[str]
 """The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
 
@@ -98,12 +98,12 @@ class _FailedUnit:
     streak: FailureStreak | None = None
     """Its failures since it is known to be their cause; None until then."""
 
-    def record_failure(self, changes: Sequence[Change], now: Now) -> None:
+    def record_failure(self, changes: Sequence[RRsetChange], now: Now) -> None:
         """Record that ``changes`` were part of a failed write."""
         self.failed_mono = now.mono
         self.withdrawals.update(address for change in changes for address in change.withdrawals)
 
-    def record_refusal(self, changes: Sequence[Change]) -> None:
+    def record_refusal(self, changes: Sequence[RRsetChange]) -> None:
         """Record that ``changes`` were part of a refused write."""
         self.is_refused = True
         self.attempts.setdefault(_attempt_key(changes), 0)
@@ -126,19 +126,19 @@ class _FailedUnit:
         self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending_addrs})
 
 
-def _attempt_key(changes: Sequence[Change]) -> _AttemptKey:
+def _attempt_key(changes: Sequence[RRsetChange]) -> _AttemptKey:
     ttl = ["ttl" for c in changes if c.before and c.after and c.before.ttl != c.after.ttl]
     return frozenset(ttl).union(*(change.withdrawals + change.added for change in changes))
 
 
-def _group_into_write_units(changes: Collection[Change]) -> dict[RRsetKey, list[Change]]:
+def _group_into_write_units(changes: Collection[RRsetChange]) -> dict[RRsetKey, list[RRsetChange]]:
     """Group changes into the smallest units that can be written separately, normally RRsets.
 
     If an RRset is deleted, both RRsets of its name form one unit (with type ""), since the name may
     depend on the other one.
     """
     names = {change.key.name for change in changes if change.after is None}
-    by_unit: dict[RRsetKey, list[Change]] = {}
+    by_unit: dict[RRsetKey, list[RRsetChange]] = {}
     for change in changes:
         key = change.key
         by_unit.setdefault(RRsetKey(key.name, "") if key.name in names else key, []).append(change)
@@ -166,7 +166,7 @@ class RefusalQuarantine:
 
     def set_pending(
         self,
-        changes: Sequence[Change],
+        changes: Sequence[RRsetChange],
         failovers: AbstractSet[str],
         now: Now,
         undecided_addresses: Callable[[str], Iterable[str]] = lambda _: (),
@@ -223,11 +223,11 @@ class RefusalQuarantine:
         if self._disproved_blockers:
             self._disproved_blockers.intersection_update(blockers_by_key.values())
 
-    def _blockers_of(self, changes: Iterable[Change]) -> frozenset[Blocker]:
+    def _blockers_of(self, changes: Iterable[RRsetChange]) -> frozenset[Blocker]:
         blockers = (self._blockers_by_key.get(change.key) for change in changes)
         return frozenset(filter(None, blockers)) - self._disproved_blockers
 
-    def is_blocked(self, changes: Iterable[Change]) -> bool:
+    def is_blocked(self, changes: Iterable[RRsetChange]) -> bool:
         """Return whether the readiness check expects one of these real changes to fail."""
         return bool(self._blockers_of(change for change in changes if not change.is_renewal))
 
@@ -235,12 +235,12 @@ class RefusalQuarantine:
 
     def select_changes(
         self, now: Now, is_enough: IsEnough, batch_max: int, skipped_names: Collection[str] = ()
-    ) -> list[Change]:
+    ) -> list[RRsetChange]:
         """Return the changes to send now, most urgent first, leaving out ``skipped_names``.
 
         ``batch_max`` is the provider's; overdue changes add a tenth of it to a failover.
         """
-        lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
+        lanes: dict[_Lane, dict[RRsetKey, Sequence[RRsetChange]]] = {}
         for unit, unit_changes in self._units.items():
             suspect = self._suspects.get(unit)
             changes_to_try = unit_changes
@@ -266,7 +266,7 @@ class RefusalQuarantine:
             batch += [routine_units[unit] for unit in overdue_units[-max(1, batch_max // 10) :]]
         return [change for changes in batch for change in changes]
 
-    def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
+    def _lane_of(self, unit: RRsetKey, changes: Sequence[RRsetChange]) -> _Lane:
         is_routine = unit.name not in self.failover_names
         suspect = self._suspects.get(unit)
         if self._blockers_by_key and (blockers := self._blockers_of(changes)):
@@ -280,7 +280,7 @@ class RefusalQuarantine:
         is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
         return _Lane(is_routine, _RiskLevel.DOUBTED if is_untried else _RiskLevel.SEARCH)
 
-    def _next_batch(self, lane: _Lane, units: _ChangesByUnit) -> list[Sequence[Change]]:
+    def _next_batch(self, lane: _Lane, units: _ChangesByUnit) -> list[Sequence[RRsetChange]]:
         """Return the first units of a lane, as many as may be written together."""
 
         def batch_max(unit: RRsetKey) -> int:
@@ -305,7 +305,7 @@ class RefusalQuarantine:
 
     # ------------------------------------------------------------------------------- results
 
-    def record_failure(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
+    def record_failure(self, changes: Collection[RRsetChange], failure: Failure, now: Now) -> bool:
         """Record a failed write of ``changes``, and return whether the zone may be failing."""
         by_unit = _group_into_write_units(changes)
         is_refused = self._is_refusal(changes, failure)
@@ -331,7 +331,7 @@ class RefusalQuarantine:
             suspect.back_off(_attempt_key(subset), lane, failure, now)
         return failure_count >= _SEARCH_STEPS if is_search else not self.are_failures_explained
 
-    def _is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
+    def _is_refusal(self, changes: Collection[RRsetChange], failure: Failure) -> bool:
         """Return whether a failure concerns these changes rather than the zone.
 
         Some refusals look like other failures. For example, Knot does not sign its refusal, so the
@@ -353,7 +353,7 @@ class RefusalQuarantine:
         self._backoffs[lane] = _LaneBackoff(failure_count, now.mono + wait_s)
         return failure_count
 
-    def record_success(self, changes: Collection[Change]) -> None:
+    def record_success(self, changes: Collection[RRsetChange]) -> None:
         """Record a successful write, which shows that the zone does not fail as a whole.
 
         If the same attempt had been refused before, the other refused ones are retried at once.

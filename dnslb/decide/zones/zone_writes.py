@@ -7,9 +7,9 @@ from typing import Literal, NamedTuple
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
     WRITE_PAUSE_S_MAX,
-    Change,
     FailureKind,
     Plan,
+    RRsetChange,
     RRsetKey,
 )
 
@@ -33,7 +33,7 @@ type WriteBlockReason = Literal[
 class UnconfirmedWrite(NamedTuple):
     """A change that was sent without a response, so it may or may not have been applied."""
 
-    change: Change
+    change: RRsetChange
     plan_id: str
     approvals_by_id: Mapping[str, frozenset[str]]
     """The approvals that this change uses up: for each held change id, the approved addresses."""

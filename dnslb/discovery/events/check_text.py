@@ -8,7 +8,7 @@ from dnslb.discovery.kubernetes.declaring_objects import PATH_ANNOTATION
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.path_tokens import abbreviate_path, split_parameters
-from dnslb.model.views.status import EndpointView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView
 
 _ADDRESSES_SHOWN_MAX = 3
 _PATH = f"the annotation {PATH_ANNOTATION} to a path"
@@ -20,7 +20,7 @@ _CERTIFICATE_ADVICE = (
 
 
 def describe_checks(
-    endpoints: Sequence[EndpointView], status: Status, *, has_path_passed: bool = False
+    endpoints: Sequence[EndpointView], status: ControllerStatus, *, has_path_passed: bool = False
 ) -> tuple[str, str]:
     """Return why the first of these endpoints does not pass its check, and what to do about it.
 
@@ -60,7 +60,7 @@ def _without_query(url: str) -> str:
     return split_parameters(url)[0]
 
 
-def _usual_reason(endpoint: EndpointView, status: Status) -> Reason | None:
+def _usual_reason(endpoint: EndpointView, status: ControllerStatus) -> Reason | None:
     """Return the reason that most agents give, without anything that the team must not see."""
     reasons: Counter[Reason] = Counter()
     for agent in status.agents:

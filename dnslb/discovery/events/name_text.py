@@ -9,7 +9,7 @@ from dnslb.discovery.events.check_text import describe_address, describe_checks
 from dnslb.discovery.events.report import Report
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView, LoadBalancerView
 
 _ASK = "Ask the DNS operator to"
 _HELD = Report("Held", f"a DNS change waits for approval. {_ASK} review it with dnslbctl changes.")
@@ -74,7 +74,7 @@ class NameContext(NamedTuple):
         return _RIVAL_NOTE if self.has_rival else ""
 
 
-def find_obstacles(status: Status) -> dict[str, Report]:
+def find_obstacles(status: ControllerStatus) -> dict[str, Report]:
     """Return what keeps dnslb from updating a name, for each load balancer with an obstacle."""
     # The status lists all held changes, but only a limited number of their alerts.
     names_by_id = {
@@ -90,7 +90,10 @@ def find_obstacles(status: Status) -> dict[str, Report]:
 
 
 def name_reports(
-    view: LoadBalancerView, context: NameContext, obstacles: Mapping[str, Report], status: Status
+    view: LoadBalancerView,
+    context: NameContext,
+    obstacles: Mapping[str, Report],
+    status: ControllerStatus,
 ) -> list[Report]:
     """Return the reports about a load balancer. Every state has one, to replace the last Event."""
     obstacle = obstacles.get(view.name) or _other_obstacle(view, obstacles, status)
@@ -103,7 +106,9 @@ def name_reports(
     return [_waiting_report(view)]
 
 
-def released_report(host: str, views: Sequence[LoadBalancerView], status: Status) -> Report:
+def released_report(
+    host: str, views: Sequence[LoadBalancerView], status: ControllerStatus
+) -> Report:
     """Return the report for an object that no longer declares a host; ``views`` has its name's."""
     text = "this object no longer declares the name"
     if any(view.declared_by for view in views):
@@ -136,7 +141,7 @@ def _in_dns(view: LoadBalancerView) -> str:
 
 
 def _other_obstacle(
-    view: LoadBalancerView, obstacles: Mapping[str, Report], status: Status
+    view: LoadBalancerView, obstacles: Mapping[str, Report], status: ControllerStatus
 ) -> Report | None:
     if view.frozen is not None:
         return _FROZEN
@@ -166,7 +171,9 @@ def _addresses_of(endpoints: Sequence[EndpointView]) -> str:
     return join_limited([*dict.fromkeys(map(describe_address, endpoints))])
 
 
-def _failure_report(view: LoadBalancerView, context: NameContext, status: Status) -> Report | None:
+def _failure_report(
+    view: LoadBalancerView, context: NameContext, status: ControllerStatus
+) -> Report | None:
     down_addresses = {failure.address for failure in view.down_addresses}
     if not down_addresses:
         return None
@@ -187,7 +194,7 @@ def _failure_report(view: LoadBalancerView, context: NameContext, status: Status
     return Report("CheckFailed", f"{failure}. {_describe_dns(view)}{advice}")
 
 
-def _unknown_health_report(view: LoadBalancerView, status: Status) -> Report | None:
+def _unknown_health_report(view: LoadBalancerView, status: ControllerStatus) -> Report | None:
     if view.state != "unknown" or view.awaits_new_addresses or view.is_unserved:
         return None
     unknown = [endpoint for endpoint in view.endpoints if endpoint.verdict.state == "unknown"]

@@ -15,7 +15,7 @@ from dnslb.discovery.events.tracker import ReportTracker
 from dnslb.discovery.events.writer import EventWriter, SendRequest
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.discovered_names import DeclaredNames
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 
@@ -65,7 +65,7 @@ class EventRecorder:
         self,
         source: str,
         read: Callable[[], Reading | None],
-        get_status: Callable[[], Status | None],
+        get_status: Callable[[], ControllerStatus | None],
         send: SendRequest,
         notice: EventNotice,
         clock: Clock,

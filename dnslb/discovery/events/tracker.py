@@ -20,7 +20,7 @@ from dnslb.model.balancers.discovered_names import (
 )
 from dnslb.model.caches import CacheKey
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import LoadBalancerView, Status, changed_views
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView, changed_views
 
 type HostKey = tuple[str, str]
 """An object's label, and one of its hosts."""
@@ -62,7 +62,7 @@ class ReportTracker:
         self,
         objects: Sequence[DeclaringObject],
         refusals: Sequence[Refusal],
-        status: Status,
+        status: ControllerStatus,
         now_s: float,
     ) -> Iterator[None]:
         """Update the outbox, and yield after each host."""
@@ -132,7 +132,7 @@ class ReportTracker:
         self._copied_hosts = copied_hosts
         return changed_keys
 
-    def _update_views(self, status: Status) -> set[HostKey]:
+    def _update_views(self, status: ControllerStatus) -> set[HostKey]:
         views = status.loadbalancers
         old_views = self._views
         if views is old_views:
@@ -164,7 +164,7 @@ class ReportTracker:
         if withdrawn := earlier.intersection(absent):
             self._withdrawn[view.name] = withdrawn
 
-    def _update_obstacles(self, status: Status) -> set[HostKey]:
+    def _update_obstacles(self, status: ControllerStatus) -> set[HostKey]:
         inputs = (status.attention, status.changes, status.operator.pauses)
         if not self._obstacle_inputs.update(*inputs):
             return set()
@@ -188,7 +188,7 @@ class ReportTracker:
                 if source == self._source:
                     yield label, plain_name(view.name)
 
-    def _update_host(self, key: HostKey, status: Status, now_s: float) -> None:
+    def _update_host(self, key: HostKey, status: ControllerStatus, now_s: float) -> None:
         label, host = key
         views = list(self._views_by_name.get(host, {}).values())
         own_views = [view for view in views if (label, self._source) in view.declared_by]

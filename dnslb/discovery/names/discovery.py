@@ -36,7 +36,7 @@ from dnslb.model.balancers.discovered_names import (
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.table_rows import Reservation
-from dnslb.model.views.status import AlertFacts, Status
+from dnslb.model.views.status import AlertFacts, ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
@@ -51,7 +51,7 @@ type _Watcher = NameSource | HostLookup | EventRecorder
 class ControllerLink(NamedTuple):
     """The controller's callbacks for reporting on declarations to teams and operators."""
 
-    get_status: Callable[[], Status | None] = lambda: None
+    get_status: Callable[[], ControllerStatus | None] = lambda: None
     report_gaps: Callable[[SourceGaps], None] = lambda gaps: None
 
 

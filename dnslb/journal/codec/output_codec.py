@@ -24,9 +24,9 @@ from dnslb.model.operator_commands import Cordon, Override
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
+    ControllerStatus,
     LoadBalancerView,
     LogEntry,
-    Status,
     StatusAlert,
     changed_views,
 )
@@ -62,7 +62,7 @@ class OutputWriter:
                 case _:
                     pass
 
-    def encode_status(self, status: Status) -> Iterator[JournalLine]:
+    def encode_status(self, status: ControllerStatus) -> Iterator[JournalLine]:
         yield from self._encode_lb_updates(status.loadbalancers, status.at.wall)
         if status.changes is not self._last_changes:
             self._last_changes = status.changes

@@ -7,7 +7,7 @@ from dnslb.journal.codec.input_codec import EventEncoder
 from dnslb.journal.codec.line_format import JournalLine, SnapshotEndLine
 from dnslb.journal.codec.output_codec import OutputWriter
 from dnslb.model.current_time import Now
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 
 class StepEncoder:
@@ -16,7 +16,7 @@ class StepEncoder:
     def __init__(self) -> None:
         self._writer = EventEncoder()
         self._output_writer = OutputWriter()
-        self._last_status: Status | None = None
+        self._last_status: ControllerStatus | None = None
 
     def track_state(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
         """Track the state after a controller step without producing journal lines for it.

@@ -19,10 +19,10 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
-    Change,
     Plan,
     ReadOutcome,
     RRset,
+    RRsetChange,
     RRsetKey,
     WriteOutcome,
     WriteReceipt,
@@ -34,7 +34,7 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from dnslb.model.state.stored_state import RecordDecisions, State, merge_rows
-from dnslb.model.views.status import ChangeView, Status
+from dnslb.model.views.status import ChangeView, ControllerStatus
 from dnslb.model.votes.health import Report
 
 _STEPS_MAX = 10_000
@@ -50,7 +50,7 @@ class SimulatedChange(NamedTuple):
     """A DNS change that the simulation applied at time ``wall``."""
 
     wall: float
-    change: Change
+    change: RRsetChange
 
 
 def with_arrival_time(report: Report, now: Now) -> Report:
@@ -161,7 +161,7 @@ class Simulation:
         self._load_state()
 
     @property
-    def status(self) -> Status:
+    def status(self) -> ControllerStatus:
         status = self._controller.status
         assert status is not None
         return status

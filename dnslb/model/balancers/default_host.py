@@ -7,7 +7,7 @@ Other ports usually lead to one application, and a URL without a path is the Go 
 
 from dataclasses import replace
 
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Monitor
 
 
@@ -17,7 +17,7 @@ def is_website_url(monitor: Monitor) -> bool:
     return monitor.protocol in HTTP_PROTOCOLS and has_web_port and bool(monitor.path)
 
 
-def with_default_host(endpoint: Endpoint, host: str) -> Endpoint:
+def with_default_host(endpoint: EndpointSpec, host: str) -> EndpointSpec:
     """Return an endpoint whose HTTP check sends ``host``, unless it has a ``host-header``."""
     monitor = endpoint.monitor
     if monitor.protocol not in HTTP_PROTOCOLS or monitor.host_header is not None:

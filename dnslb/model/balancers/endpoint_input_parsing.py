@@ -4,7 +4,7 @@ import contextlib
 import re
 
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.loadbalancer import Endpoint, address_of
+from dnslb.model.balancers.loadbalancer import EndpointSpec, address_of
 from dnslb.model.balancers.site_names import site_in, site_selector
 from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.checks.exec_check import EXEC
@@ -82,7 +82,7 @@ def normalize_url(text: str) -> str:
 
 
 def normalize_selector(text: str) -> str:
-    """Normalize an operator's reference to an endpoint, for `Endpoint.matches_selector`.
+    """Normalize an operator's reference to an endpoint, for `EndpointSpec.matches_selector`.
 
     Text that is not a site, address, endpoint id, URL, ``host:port`` or CNAME target is only
     stripped of whitespace.
@@ -115,7 +115,7 @@ def _parse_id(text: str) -> str:
     could_be_id = host != monitor.host and (host == address or not host.endswith("."))
     if any(separator in monitor.path for separator in "?; ") and not could_be_id:
         raise InvalidValue("not an endpoint id")
-    return Endpoint(monitor, host).id
+    return EndpointSpec(monitor, host).id
 
 
 def _parse_label(text: str) -> str:

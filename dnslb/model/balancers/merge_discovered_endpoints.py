@@ -12,8 +12,8 @@ from typing import NamedTuple
 from dnslb.model.balancers.default_host import is_website_url, without_default_host
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
-    Endpoint,
     EndpointSource,
+    EndpointSpec,
     LoadBalancer,
     address_limit,
     address_of,
@@ -61,7 +61,7 @@ class ListedTarget(NamedTuple):
 
 type DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
-type EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]
+type EndpointCache = dict[tuple[str, int], dict[Target, EndpointSpec | None]]
 """The endpoints last built from a source's targets, by load balancer name and source index.
 
 When one of a thousand targets changes, the others keep their endpoints, which saves time and
@@ -101,7 +101,7 @@ def _add_discovered(
     here.
     """
     endpoints = dict.fromkeys(lb.endpoints)
-    first_by_address: dict[str, Endpoint] = {}
+    first_by_address: dict[str, EndpointSpec] = {}
     for static_endpoint in lb.endpoints:
         first_by_address.setdefault(static_endpoint.address, static_endpoint)
     check_keys = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
@@ -142,7 +142,7 @@ def _add_discovered(
 
 def _build_endpoints(
     lb: LoadBalancer, source_index: int, targets: Iterable[Target], cache: EndpointCache
-) -> dict[Target, Endpoint | None]:
+) -> dict[Target, EndpointSpec | None]:
     """Return the endpoint for each target of one source, and update ``cache``."""
     source = lb.sources[source_index]
     build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
@@ -152,7 +152,7 @@ def _build_endpoints(
     return endpoints
 
 
-def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> Endpoint | None:
+def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> EndpointSpec | None:
     """Return the endpoint for a discovered host name, which the agents resolve by themselves."""
     host = address_of(target.name, CNAME)
     if host is None or host == f"{plain_name(name)}.":
@@ -160,7 +160,7 @@ def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> End
     return cname_endpoint(name, _to_endpoint(source, target._replace(host=host, name="")), host)
 
 
-def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
+def _to_endpoint(source: EndpointSource, target: Target) -> EndpointSpec:
     is_http = target.protocol in HTTP_PROTOCOLS
     base = next(
         template

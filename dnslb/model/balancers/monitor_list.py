@@ -13,7 +13,7 @@ from itertools import compress, count
 from operator import attrgetter, is_not
 
 from dnslb.model.balancers.auto_checks import is_infrequent_page_check, is_paced_url, port_check_of
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.grouping import group_by
@@ -66,7 +66,7 @@ class _NamesByAddress:
                 names[candidate] = None
 
 
-def _add_own_names(names: dict[str, None], name: str, endpoint: Endpoint) -> None:
+def _add_own_names(names: dict[str, None], name: str, endpoint: EndpointSpec) -> None:
     """Add the name and the address that an HTTP check's endpoint publishes to ``names``."""
     if endpoint.monitor.protocol in HTTP_PROTOCOLS:
         names[name] = None

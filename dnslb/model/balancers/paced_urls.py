@@ -21,7 +21,7 @@ from dnslb.model.balancers.auto_checks import (
     page_interval_s,
 )
 from dnslb.model.balancers.default_host import without_default_host
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, HostPort, Monitor
 from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.names import plain_name
@@ -58,7 +58,7 @@ def with_paced_urls(lbs: tuple[LoadBalancer, ...], cache: PacingCache) -> tuple[
     return paced_lbs
 
 
-def as_configured(endpoint: Endpoint) -> Endpoint:
+def as_configured(endpoint: EndpointSpec) -> EndpointSpec:
     """Return an endpoint without the interval that `with_paced_urls` has given it."""
     if endpoint.monitor.kind != "paced-url":
         return endpoint
@@ -137,7 +137,7 @@ def _pace_cached(
 
 
 def _pace(lb: LoadBalancer, interval_by_monitor: Mapping[Monitor, float]) -> LoadBalancer:
-    def pace(endpoint: Endpoint) -> Endpoint:
+    def pace(endpoint: EndpointSpec) -> EndpointSpec:
         if (interval_s := interval_by_monitor.get(endpoint.monitor)) is None:
             return endpoint
         return replace(endpoint, monitor=_paced(endpoint.monitor, interval_s))

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_secrets import redact_path, redact_value
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
@@ -70,5 +70,5 @@ def _redact_sources(sources: tuple[EndpointSource, ...]) -> tuple[EndpointSource
     return tuple(replace(source, patterns=_redact_endpoints(source.patterns)) for source in sources)
 
 
-def _redact_endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+def _redact_endpoints(endpoints: tuple[EndpointSpec, ...]) -> tuple[EndpointSpec, ...]:
     return tuple(replace(e, monitor=redact_monitor(e.monitor)) for e in endpoints)

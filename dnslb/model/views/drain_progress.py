@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.views.removed_addresses import RemovedRecord
-from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView, LoadBalancerView
 
 
 class DrainProgress(NamedTuple):
@@ -35,13 +35,13 @@ def is_drained(view: EndpointView, operator: OperatorState) -> bool:
     return any(entry.kind == "drain" for entry in (override, *stack))
 
 
-def has_first_results(status: Status, selector: str) -> bool:
+def has_first_results(status: ControllerStatus, selector: str) -> bool:
     """Return whether no name that ``selector`` may select still awaits its first check results."""
     new_views = (view for view in status.loadbalancers.values() if view.awaits_new_addresses)
     return status.gate is None and not _selects_any(selector, new_views)
 
 
-def awaits_website_checks(status: Status, selector: str) -> bool:
+def awaits_website_checks(status: ControllerStatus, selector: str) -> bool:
     """Return whether a selected name is unknown only until its first website checks get a turn."""
     views = status.loadbalancers.values()
     queued_views = (view for view in views if view.awaits_new_addresses and view.awaits_page_checks)

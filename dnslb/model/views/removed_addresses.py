@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from dnslb.model.grouping import group_by
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 
 class RemovedRecord(NamedTuple):
@@ -19,7 +19,7 @@ class RemovedRecord(NamedTuple):
     is_published: bool
 
 
-def removed_records(status: Status) -> list[RemovedRecord]:
+def removed_records(status: ControllerStatus) -> list[RemovedRecord]:
     """Return each name's removed addresses, even if another name still lists them."""
     records: dict[tuple[str, str], RemovedRecord] = {}
     for record in (*_published_records(status), *_withdrawn_records(status)):
@@ -27,7 +27,7 @@ def removed_records(status: Status) -> list[RemovedRecord]:
     return list(records.values())
 
 
-def removed_addresses(status: Status) -> dict[str, list[RemovedRecord]]:
+def removed_addresses(status: ControllerStatus) -> dict[str, list[RemovedRecord]]:
     """Return the records of each address that no name lists any more."""
     if not (records := removed_records(status)):
         return {}
@@ -40,7 +40,7 @@ def removed_addresses(status: Status) -> dict[str, list[RemovedRecord]]:
     return group_by((r for r in records if r.address not in listed), lambda record: record.address)
 
 
-def _published_records(status: Status) -> Iterator[RemovedRecord]:
+def _published_records(status: ControllerStatus) -> Iterator[RemovedRecord]:
     for lb in status.loadbalancers.values():
         # The addresses of a record that dnslb has not adopted were never listed.
         if lb.published and lb.listed_addresses is not None and lb.owned_ttl is not None:
@@ -51,7 +51,7 @@ def _published_records(status: Status) -> Iterator[RemovedRecord]:
             yield RemovedRecord(key.name, address, is_published=True)
 
 
-def _withdrawn_records(status: Status) -> Iterator[RemovedRecord]:
+def _withdrawn_records(status: ControllerStatus) -> Iterator[RemovedRecord]:
     withdrawals = [(key.name, expiries) for key, expiries in status.withdrawn_by_rrset.items()]
     for name, address, _, until_wall in status.released_addresses:
         withdrawals.append((name, [(address, until_wall)]))

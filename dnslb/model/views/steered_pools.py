@@ -3,13 +3,13 @@
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.steering import SteeredName
-from dnslb.model.views.status import LoadBalancerView, Status, ZoneView
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView, ZoneView
 
 
 class PoolLookup:
     """Looks up plain DNS names in one status, which may have a copy of each for every provider."""
 
-    def __init__(self, status: Status) -> None:
+    def __init__(self, status: ControllerStatus) -> None:
         self._status = status
         self._providers = sorted({zone.provider for zone in status.zones.values()} - {""})
 

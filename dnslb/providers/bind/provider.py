@@ -21,9 +21,9 @@ from dnslb.model.cname import CNAME
 from dnslb.model.dns.readiness import Blocker, Caveat, WriteBlocked
 from dnslb.model.dns.records import (
     Capabilities,
-    Change,
     Plan,
     RRset,
+    RRsetChange,
     RRsetKey,
     WriteReceipt,
     ZoneReading,
@@ -605,7 +605,7 @@ class PreparedUpdate:
         if checkout is not None:
             await checkout.aclose()
 
-    def _build_updates(self, changes: tuple[Change, ...]) -> list[DynamicUpdate]:
+    def _build_updates(self, changes: tuple[RRsetChange, ...]) -> list[DynamicUpdate]:
         """Build one update for ``changes``, or several if one message would be too large."""
         update = DynamicUpdate(self._plan.zone)
         if self._fence is not None:
@@ -675,17 +675,17 @@ class PreparedUpdate:
         )
 
 
-def _has_grown(change: Change) -> bool:
+def _has_grown(change: RRsetChange) -> bool:
     """Return whether the change increases the number of addresses to two or more."""
     previous_count = len(change.before.values) if change.before else 0
     return change.after is not None and len(change.after.values) > max(1, previous_count)
 
 
-def _old_ttl(change: Change) -> int | None:
+def _old_ttl(change: RRsetChange) -> int | None:
     return change.before.ttl if change.before else None
 
 
-def _prerequisites(change: Change) -> list[Prerequisite]:
+def _prerequisites(change: RRsetChange) -> list[Prerequisite]:
     """Return the prerequisites that the RRset is still as the plan expects.
 
     New addresses also require that the name has no CNAME, and a new CNAME that it has no records at

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.readiness import Blocker, blocker_of
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 
 ADDRESS_TYPES = ("A", "AAAA")
 _PLACEHOLDER_VALUES = {
@@ -21,18 +21,18 @@ _PLACEHOLDER_VALUES = {
 _CHANGE_REASON = "readiness check"
 
 
-def trial_withdrawal(rrset: RRset) -> Change:
+def trial_withdrawal(rrset: RRset) -> RRsetChange:
     """Return a change that withdraws the RRset's first address, for a dry run.
 
     If the RRset has only one address or CNAME target, the change replaces that value instead.
     """
     fillers = (value for value in _PLACEHOLDER_VALUES[rrset.key.rtype] if value not in rrset.values)
     values = rrset.values[1:] or (next(fillers),)
-    return Change(rrset.key, rrset, replace(rrset, values=values), _CHANGE_REASON, "health")
+    return RRsetChange(rrset.key, rrset, replace(rrset, values=values), _CHANGE_REASON, "health")
 
 
 def find_blockers(
-    changes: Iterable[Change], plan_change: Callable[[Change], object]
+    changes: Iterable[RRsetChange], plan_change: Callable[[RRsetChange], object]
 ) -> dict[RRsetKey, Blocker]:
     """Pass each change to ``plan_change`` separately, and return a blocker for each refusal."""
     blockers_by_key = {}

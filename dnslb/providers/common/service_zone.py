@@ -12,7 +12,7 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
-from dnslb.model.dns.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import RecordAttributes, RRset, RRsetChange, RRsetKey, WriteReceipt
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import ancestors, is_within, marker_name
@@ -94,7 +94,7 @@ class RRsetEdit:
     proxied: bool | None = None
     """Whether new records must be proxied; None if the name's setting is unknown."""
     attributes: RecordAttributes = ()
-    """See `Change.attributes`."""
+    """See `RRsetChange.attributes`."""
 
 
 def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
@@ -216,7 +216,7 @@ class ZoneSnapshot:
     def make_edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
         return RRsetEdit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
 
-    def edits(self, changes: Iterable[Change]) -> list[RRsetEdit]:
+    def edits(self, changes: Iterable[RRsetChange]) -> list[RRsetEdit]:
         """Convert the ``changes`` of a plan into edits of this zone's records.
 
         Raises `ProviderRefusal` if a name is blocked, and `ProviderConflict` if the records differ
@@ -248,7 +248,7 @@ class ZoneSnapshot:
             edits.append(replace(edit, proxied=is_proxied, attributes=change.attributes))
         return edits
 
-    def _check_proxied_removals(self, changes: Sequence[Change]) -> None:
+    def _check_proxied_removals(self, changes: Sequence[RRsetChange]) -> None:
         """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
         service proxies (such as Cloudflare), unless the operator released that name.
         """
@@ -259,7 +259,7 @@ class ZoneSnapshot:
                 blocker = last_record_blocker(name)
                 raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
 
-    def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
+    def trial_withdrawals(self, names: Collection[str]) -> list[RRsetChange]:
         """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
         works.
 
@@ -283,7 +283,7 @@ class ZoneSnapshot:
         trials = self.trial_withdrawals(names)
         return zone_blockers_by_key | find_blockers(trials, lambda change: self.edits([change]))
 
-    def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
+    def confirm_changes(self, changes: Sequence[RRsetChange], *, keeps_ttls: bool) -> WriteReceipt:
         """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.
 
         If the service stored a different TTL, the receipt carries a notice. With ``keeps_ttls``, an
@@ -301,7 +301,7 @@ class ZoneSnapshot:
         return WriteReceipt(rrsets=present_rrsets, notices=tuple(notices), proxied=proxied_names)
 
     def _mismatch_error(
-        self, changes: Sequence[Change], stored_rrsets: Sequence[RRset | None], key: RRsetKey
+        self, changes: Sequence[RRsetChange], stored_rrsets: Sequence[RRset | None], key: RRsetKey
     ) -> OutcomeUnknown | ProviderConflict:
         if stored_rrsets == [change.before for change in changes]:
             return OutcomeUnknown(
@@ -331,7 +331,9 @@ def _rrset_values(rrset: RRset | None) -> tuple[str, ...]:
 
 
 def _ttl_notices(
-    changes: Iterable[Change], stored_rrsets: Iterable[RRset | None], proxied_names: Collection[str]
+    changes: Iterable[RRsetChange],
+    stored_rrsets: Iterable[RRset | None],
+    proxied_names: Collection[str],
 ) -> Iterator[str]:
     for change, rrset in zip(changes, stored_rrsets, strict=True):
         if change.key.name in proxied_names:

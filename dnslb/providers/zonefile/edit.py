@@ -16,7 +16,7 @@ from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderR
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, next_serial
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, next_serial
 from dnslb.providers.common.cname import cname_conflict, conflict_error, normalize_target
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
@@ -166,7 +166,7 @@ class ZoneTextEditor:
             raise WriteBlocked(_signed_file_blocker(self.zone.dnssec_rtype, self.path))
         _with_raised_serial(self.zone, self.zone.entries, self.path, None)
 
-    def edit(self, changes: Sequence[Change]) -> _LineEdits:
+    def edit(self, changes: Sequence[RRsetChange]) -> _LineEdits:
         """Plan the line edits for ``changes``. Raises the same errors as `apply_plan`."""
         for change in changes:
             self._check_change(change)
@@ -207,7 +207,7 @@ class ZoneTextEditor:
     def _lines_before(self) -> list[int]:
         return [0, *accumulate(entry.text.count("\n") for entry in self.zone.entries)]
 
-    def _check_change(self, change: Change) -> None:
+    def _check_change(self, change: RRsetChange) -> None:
         key = change.key
         path = self.path
         if self.rrsets.get(key) != change.before:
@@ -233,7 +233,9 @@ class ZoneTextEditor:
             )
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {source}; {fix}")
 
-    def _plan_line_edits(self, changes: Sequence[Change], *, should_append: bool) -> _LineEdits:
+    def _plan_line_edits(
+        self, changes: Sequence[RRsetChange], *, should_append: bool
+    ) -> _LineEdits:
         indexes_by_name = {change.key.name: self.indexes[change.key.name] for change in changes}
         anchors_by_index: dict[int, str] = {}
         while True:
@@ -284,7 +286,7 @@ class _LineEdits:
         entries.
         """
 
-    def change(self, change: Change, anchors: Mapping[int, str]) -> None:
+    def change(self, change: RRsetChange, anchors: Mapping[int, str]) -> None:
         """Plan the line edits for one RRset change.
 
         Lines that are already correct are kept, lines of removed values are reused for new values,
@@ -521,7 +523,7 @@ _LIMIT_COMMENT = "; dnslb: this file had records that {} forbids"
 _LIMIT_RE = re.compile(f"^{_LIMIT_COMMENT.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
 
 
-def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
+def unenforced_bind_limits(text: str, changes: Collection[RRsetChange] = ()) -> frozenset[str]:
     """Return the default limits of `named` that this zone's server evidently does not enforce.
 
     The limits are ``check-names`` and ``max-records-per-type``. The evidence is a record in
@@ -578,7 +580,7 @@ def reject_unloadable_rrset(
     before: RRset | None,
     text: str,
     path: str,
-    changes: Collection[Change] = (),
+    changes: Collection[RRsetChange] = (),
     lifted: Collection[str] = (),
 ) -> None:
     """Raise `ProviderRefusal` if ``rrset`` would stop `named` from loading the zone.

@@ -6,7 +6,7 @@ from dataclasses import replace
 from dnslb.errors import ProviderRefusal
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.readiness import Blocker, blocker_of
-from dnslb.model.dns.records import Change, RRsetKey
+from dnslb.model.dns.records import RRsetChange, RRsetKey
 from dnslb.providers.common.readiness_trial import block_names, find_blockers, trial_withdrawal
 from dnslb.providers.zonefile.edit import ZoneTextEditor
 
@@ -26,7 +26,7 @@ def find_zone_text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
     return find_blockers(_trial_changes(editor), lambda change: editor.edit([change]))
 
 
-def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
+def _trial_changes(editor: ZoneTextEditor) -> Iterator[RRsetChange]:
     rrsets_by_key = editor.rrsets
     for key, rrset in rrsets_by_key.items():
         if not editor.may_refuse_withdrawal(key):

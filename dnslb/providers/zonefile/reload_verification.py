@@ -13,7 +13,14 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.model.dns.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
+from dnslb.model.dns.records import (
+    Plan,
+    Rollback,
+    RRsetChange,
+    RRsetKey,
+    ServerSerial,
+    is_newer_serial,
+)
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.local_address import is_local_address
@@ -141,7 +148,7 @@ def risky_changes(plan: Plan) -> frozenset[RiskyChange]:
     return frozenset((c.key, None if c.after is None else c.after.ttl) for c in changes)
 
 
-def _may_be_refused(change: Change) -> bool:
+def _may_be_refused(change: RRsetChange) -> bool:
     """Return whether the change creates or deletes an RRset, or changes its TTL.
 
     Changing only the addresses is safe, since servers have already loaded others at that name.

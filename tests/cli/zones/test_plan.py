@@ -11,11 +11,11 @@ from dnslb.cli.zones.plan_delays import without_delays
 from dnslb.config.load import load_config
 from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.errors import DnslbError
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from tests.doubles.operations import ep, make_lb_view, make_status
 
 
-def status_with_endpoint_states(*states: str) -> Status:
+def status_with_endpoint_states(*states: str) -> ControllerStatus:
     """Build a status with one healthy endpoint, and another that is up and counts as given."""
     other_endpoints = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
     return make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), *other_endpoints))

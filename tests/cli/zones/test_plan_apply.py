@@ -28,7 +28,7 @@ from dnslb.errors import CommandRefused, DnslbError, LocalError
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Command, CommandReply, OperatorState, Pause
-from dnslb.model.views.status import ChangeView, Status
+from dnslb.model.views.status import ChangeView, ControllerStatus
 from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     INSTANCE_INFO,
@@ -81,7 +81,7 @@ def make_config(socket_path: Path, endpoint: str = "tcp://192.0.2.1:80") -> Conf
 
 @asynccontextmanager
 async def running_daemon(
-    directory: Path, status: Status, **kwargs: object
+    directory: Path, status: ControllerStatus, **kwargs: object
 ) -> AsyncIterator[Daemon]:
     daemon = Daemon(status, **kwargs)  # type: ignore[arg-type]
     errors: list[Exception] = []

@@ -24,7 +24,7 @@ from dnslb.model.balancers.auto_checks import (
     detection_checks,
     template_endpoint,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader
@@ -35,9 +35,9 @@ TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
 ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org".'
 
 
-def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
+def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> EndpointSpec:
     monitor = Monitor.from_url(url)
-    return Endpoint(monitor, address or monitor.host, priority)
+    return EndpointSpec(monitor, address or monitor.host, priority)
 
 
 def test_flag_list_and_table_forms_are_equivalent(loader: ConfigLoader) -> None:
@@ -242,8 +242,8 @@ def test_every_option_reaches_the_load_balancer_model(loader: ConfigLoader) -> N
     )
     tcp_monitor = Monitor.from_url("tcp://10.1.0.2:8081", **check_options)
     assert lb.endpoints == (
-        Endpoint(https_monitor, "192.0.2.1", site="fra"),
-        Endpoint(tcp_monitor, "2001:db8::2", 7, "b"),
+        EndpointSpec(https_monitor, "192.0.2.1", site="fra"),
+        EndpointSpec(tcp_monitor, "2001:db8::2", 7, "b"),
     )
     assert lb.policy == Policy(30, 60, 5, "fallback", ("192.0.2.9",), 2, 0.4)
 

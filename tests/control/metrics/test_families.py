@@ -20,7 +20,7 @@ from dnslb.model.dns.records import ServerLag
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.views.status import Status, ZoneView
+from dnslb.model.views.status import ControllerStatus, ZoneView
 from tests.control.metrics.samples import BUILD_INFO, parse_samples
 from tests.deploy.manual import documented_metrics
 from tests.doubles.operations import (
@@ -84,7 +84,7 @@ LEGACY_METRICS = {
 
 
 def metrics_text(
-    status: Status = STATUS, cluster: ClusterView = SINGLETON_CLUSTER, **kwargs: object
+    status: ControllerStatus = STATUS, cluster: ClusterView = SINGLETON_CLUSTER, **kwargs: object
 ) -> str:
     counters = Counters(**kwargs)  # type: ignore[arg-type]
     return "".join(f.text() for f in collect_metrics(status, cluster, counters, BUILD_INFO, NOW))

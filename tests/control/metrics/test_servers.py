@@ -7,7 +7,7 @@ import pytest
 from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.control.metrics.servers import SERVERS_MAX, ServerFiguresCache, unavailable_servers
 from dnslb.model.operator_commands import OperatorState, Override
-from dnslb.model.views.status import DownAddress, LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, DownAddress, LoadBalancerView
 from tests.control.metrics.samples import BUILD_INFO, Samples, parse_samples
 from tests.decide.controller_sim import make_balancer
 from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, settle, start
@@ -62,7 +62,7 @@ def test_limit_keeps_the_most_used_servers_regardless_of_order() -> None:
     assert unavailable_servers(reversed_status) == counts_by_server
 
 
-async def scrape(status: Status) -> Samples:
+async def scrape(status: ControllerStatus) -> Samples:
     figures = await ServerFiguresCache().get(status)
     families = collect_metrics(status, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW, figures)
     return parse_samples("".join(family.text() for family in families))

@@ -9,11 +9,11 @@ from dnslb.decide.events_and_actions import SettingsChanged, ZonesPossiblyChange
 from dnslb.errors import ServerUnresponsive
 from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import AlertFacts, Status, StatusAlert, ZoneView
+from dnslb.model.views.status import AlertFacts, ControllerStatus, StatusAlert, ZoneView
 from dnslb.net.watchable import Watchable
 
 
-def empty_status() -> Status:
+def empty_status() -> ControllerStatus:
     controller = Controller()
     controller.step(SettingsChanged(Settings()), Now(0, 0, 0))
     assert controller.status is not None

@@ -8,7 +8,7 @@ import pytest
 from dnslb.advice.service_checks import POSTGRES_POOLER_ADVICE
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.daemon.alerters.shallow_service_check_alerts import ServiceCheckAlerter
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -47,7 +47,7 @@ def test_notice_lasts_while_any_agent_only_connects() -> None:
 async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
     async with endpoints.run_endpoint(lambda stream: stream.send_all(MYSQL_GREETING)) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
-        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        lb = LoadBalancer("db.example.org", (EndpointSpec(monitor, monitor.host),))
         (notice,) = (await check_endpoints_once([lb])).notices
     assert notice.sentence.endswith(f"never logs in, so use mysql://127.0.0.1:{port}")
 
@@ -55,7 +55,7 @@ async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
 async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> None:
     async with endpoints.run_endpoint(endpoints.hang_up) as port:
         monitor = Monitor("tcp", "127.0.0.1", port, service="redis")
-        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        lb = LoadBalancer("db.example.org", (EndpointSpec(monitor, monitor.host),))
         summary = await check_endpoints_once([lb])
     assert (summary.n_up, summary.n_connect_only, summary.n_run) == (0, 1, 1)
 
@@ -64,6 +64,6 @@ async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> No
 async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
     async with endpoints.run_endpoint(make_postgres_handler(is_pooler=is_pooler)) as port:
         monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
-        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        lb = LoadBalancer("db.example.org", (EndpointSpec(monitor, monitor.host),))
         notices = (await check_endpoints_once([lb])).notices
     assert [notice.sentence for notice in notices] == [POSTGRES_POOLER_ADVICE] * is_pooler

@@ -20,7 +20,7 @@ from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
 from dnslb.errors import StoreError
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, cname_endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
@@ -64,7 +64,7 @@ def alias(label: str, *targets: str, **check: Any) -> LoadBalancer:
     endpoints = (
         cname_endpoint(
             name,
-            Endpoint(Monitor("http", target, 80, f"/{label}", **check), target, priority),
+            EndpointSpec(Monitor("http", target, 80, f"/{label}", **check), target, priority),
             target,
         )
         for priority, target in enumerate(targets)

@@ -12,7 +12,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.provider_name_mapping import with_name_mapping
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events_and_actions import Event, ReadZone, WriteEnded, ZoneRead
-from dnslb.model.dns.records import Change, Failure, Plan, RRset, RRsetKey, WriteOutcome
+from dnslb.model.dns.records import Failure, Plan, RRset, RRsetChange, RRsetKey, WriteOutcome
 from dnslb.net.system.subprocesses import CapturedOutput
 from dnslb.providers.common.call_order import (
     YIELD_S_MAX,
@@ -84,7 +84,7 @@ async def running_zone_workers(view_suffix: str = "") -> AsyncIterator[Daemon]:
 
 def creation_plan(*labels: str, zone: str = ZONE) -> Plan:
     keys = (RRsetKey(f"{label}.{zone}", "A") for label in labels)
-    changes = (Change(key, None, RRset(key, 60, ("192.0.2.1",)), "", "health") for key in keys)
+    changes = (RRsetChange(key, None, RRset(key, 60, ("192.0.2.1",)), "", "health") for key in keys)
     return Plan(zone, tuple(changes), lease().term)
 
 
@@ -177,8 +177,8 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
     old_key, new_key = RRsetKey(f"bad.{ZONE}", "A"), RRsetKey(f"bad.{ZONE}", "AAAA")
     base_plan = creation_plan(*(f"app{index}" for index in range(earlier_change_count)))
     move_changes = (
-        Change(old_key, RRset(old_key, 60, ("192.0.2.1",)), None, "", "health", "it is down"),
-        Change(new_key, None, RRset(new_key, 60, ("2001:db8::1",)), "", "health"),
+        RRsetChange(old_key, RRset(old_key, 60, ("192.0.2.1",)), None, "", "health", "it is down"),
+        RRsetChange(new_key, None, RRset(new_key, 60, ("2001:db8::1",)), "", "health"),
     )
     plan = replace(base_plan, changes=(*base_plan.changes, *move_changes))
     async with running_zone_workers() as daemon:

@@ -9,7 +9,7 @@ import trio.testing
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence, with_name_mapping
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken, Takeover
 from tests.daemon.publish.fake_fence import OUR_TOKEN, FakeFence
 from tests.doubles.memory_provider import MemoryProvider
@@ -80,7 +80,7 @@ async def test_own_marker_from_before_a_reload_is_not_attributed_to_another_prov
 async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
     bundle = with_name_mapping(ProviderBundle(MemoryProvider({"example.org": ()})), "a")
     key = RRsetKey("www.example.org@a", "A")
-    change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
+    change = RRsetChange(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
     prepared_write = await bundle.provider.prepare(Plan("example.org@a", (change,), 4), OUR_TOKEN)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(bundle.drain_requests)

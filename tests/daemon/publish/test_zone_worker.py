@@ -24,11 +24,11 @@ from dnslb.errors import (
 )
 from dnslb.model.dns.records import (
     Capabilities,
-    Change,
     Failure,
     Plan,
     Rollback,
     RRset,
+    RRsetChange,
     RRsetKey,
     WriteReceipt,
 )
@@ -570,7 +570,7 @@ async def test_name_that_changes_address_family_is_not_empty_between_batches(
     first_change, name = FIVE_CHANGES[0], FIVE_CHANGES[1].key.name
     deletion = replace(FIVE_CHANGES[1], after=None, empties_because="it moves to IPv6")
     key = RRsetKey(name, "AAAA")
-    addition = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
+    addition = RRsetChange(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
     async with running_zone_worker(small_batch_provider()) as harness:
         harness.worker.apply_plan_nowait(plan(first_change, deletion, addition))
         await trio.sleep(1)

@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.decide.changes.zone_plan import ZoneDraft
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
@@ -95,10 +95,10 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
     sim.publish("mail.example.org", "198.51.100.25")
     old_records_by_key = dict(sim.records)
 
-    def make_foreign_change(*_: object) -> Change:
+    def make_foreign_change(*_: object) -> RRsetChange:
         key = RRsetKey("mail.example.org", "A")
         old_rrset = RRset(key, 60, ("198.51.100.25",))
-        return Change(key, old_rrset, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
+        return RRsetChange(key, old_rrset, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
 
     monkeypatch.setattr(ZoneDraft, "to_change", make_foreign_change)
     sim.vote_all({"192.0.2.1": "down"})

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -15,7 +15,7 @@ def start_sim(instances: tuple[str, ...], agent_count: int = 3) -> ControllerSim
     """Start with all checks passing on the agents that run them."""
     monitors = [Monitor.from_url(f"exec://{a}/bin/true", allow_exec=True) for a in (DB_A, DB_B)]
     lbs = (
-        make_balancer(DB, *(Endpoint(monitor, monitor.host) for monitor in monitors)),
+        make_balancer(DB, *(EndpointSpec(monitor, monitor.host) for monitor in monitors)),
         make_balancer(WWW, WWW_A, WWW_B),
     )
     agents = tuple(f"a{n}" for n in range(1, agent_count + 1))

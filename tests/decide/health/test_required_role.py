@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 DB_NAME = "db.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
-ROLE_CHECK = Endpoint(Monitor("tcp", IP_A, 6379, service="redis", role="primary"), IP_A)
-PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (IP_A, IP_B)]
+ROLE_CHECK = EndpointSpec(Monitor("tcp", IP_A, 6379, service="redis", role="primary"), IP_A)
+PORT_CHECKS = [EndpointSpec(Monitor("tcp", address, 80), address) for address in (IP_A, IP_B)]
 LB = replace(make_balancer(DB_NAME, ROLE_CHECK, *PORT_CHECKS), role="primary")
 
 
@@ -46,7 +46,7 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
 
 @pytest.mark.parametrize(("role", "enough"), [("primary", 0), (None, 1)])
 def test_second_switchover_does_not_republish_the_demoted_primary(role, enough) -> None:
-    checks = [Endpoint(replace(ROLE_CHECK.monitor, host=a, role=role), a) for a in (IP_A, IP_B)]
+    checks = [EndpointSpec(replace(ROLE_CHECK.monitor, host=a, role=role), a) for a in (IP_A, IP_B)]
     lb = replace(make_balancer(DB_NAME, *checks, enough=enough), role=role)
     sim = ControllerSim(settings(lb)).start()
     for primary, replica in ((IP_A, IP_B), (IP_B, IP_A)):

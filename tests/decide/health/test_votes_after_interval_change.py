@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.health.votes import AgentTracker
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP, Report
@@ -15,7 +15,9 @@ IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def settings_at(interval_s: float) -> Settings:
-    endpoints = (Endpoint(Monitor("tcp", ip, 80, interval_s=interval_s), ip) for ip in (IP_A, IP_B))
+    endpoints = (
+        EndpointSpec(Monitor("tcp", ip, 80, interval_s=interval_s), ip) for ip in (IP_A, IP_B)
+    )
     return settings(make_balancer(WWW, *endpoints))
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.control.serializers import override_list_entry
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import Override
 from tests.decide.controller_sim import make_balancer
@@ -27,7 +27,7 @@ def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, endpoin
 def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(
     is_endpoint_removed: bool,
 ) -> None:
-    endpoints = [Endpoint(Monitor("none", address, 1), address) for address in (IP_1, IP_2)]
+    endpoints = [EndpointSpec(Monitor("none", address, 1), address) for address in (IP_1, IP_2)]
     reserved_id = endpoints[0].id
     sim = start(make_balancer(WWW, *endpoints))
     assert sim.command("drain", reserved_id).ok

@@ -12,8 +12,8 @@ from dnslb.model.balancers.auto_checks import checks_before_detection, template_
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
-    Endpoint,
     EndpointSource,
+    EndpointSpec,
     LoadBalancer,
     cname_endpoint,
 )
@@ -31,7 +31,7 @@ CDN_HOST = "a.example.net."
 for_each_override_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
 
 
-def www_lb(*endpoints: str | Endpoint) -> LoadBalancer:
+def www_lb(*endpoints: str | EndpointSpec) -> LoadBalancer:
     return make_balancer(WWW, IP_1, *endpoints)
 
 
@@ -49,7 +49,7 @@ def cname_lb(port: int | None) -> LoadBalancer:
         host: Monitor.from_url(url, allow_names=True) for host, url in url_by_host.items()
     }
     endpoints = (
-        cname_endpoint(WWW, Endpoint(monitor, host), host)
+        cname_endpoint(WWW, EndpointSpec(monitor, host), host)
         for host, monitor in monitor_by_host.items()
     )
     return make_balancer(WWW, *endpoints, record="CNAME")
@@ -354,7 +354,8 @@ def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
         override for override in sim.state.operator.overrides.values() if override.has_lost_check
     ]
     assert all(
-        Endpoint.from_id(override.endpoint).address == address for override in orphaned_overrides
+        EndpointSpec.from_id(override.endpoint).address == address
+        for override in orphaned_overrides
     )
 
 

@@ -12,7 +12,7 @@ from dnslb.decide.selection.inputs import (
     AddressState,
     SelectionInput,
 )
-from dnslb.decide.selection.result import DesiredAddresses, Why
+from dnslb.decide.selection.result import DesiredAddresses, RuleEffect
 from dnslb.decide.status.selection_text import OMISSION_TEXTS, SelectionExplainer
 from dnslb.model.balancers.loadbalancer import Policy
 from tests.repository import ROOT
@@ -91,17 +91,17 @@ def test_preferred_priority_in_unknown_state_stays_published() -> None:
 
 
 def test_omitted_address_has_the_reason_of_the_step_that_last_removed_it() -> None:
-    desired_addresses = DesiredAddresses((IP_A,)).because(Why.BEST_PRIORITY)
+    desired_addresses = DesiredAddresses((IP_A,)).because(RuleEffect.BEST_PRIORITY)
     desired_addresses = desired_addresses._replace(addresses=(IP_A, IP_B)).because(
-        Why.MIN_PUBLISHED
+        RuleEffect.MIN_PUBLISHED
     )
     assert desired_addresses.omission_reasons(frozenset({IP_A, IP_B, IP_C})) == {
-        IP_C: Why.BEST_PRIORITY
+        IP_C: RuleEffect.BEST_PRIORITY
     }
-    desired_addresses = desired_addresses._replace(addresses=(IP_A,)).because(Why.SIZE_LIMIT)
+    desired_addresses = desired_addresses._replace(addresses=(IP_A,)).because(RuleEffect.SIZE_LIMIT)
     assert desired_addresses.omission_reasons(frozenset({IP_A, IP_B, IP_C})) == {
-        IP_B: Why.SIZE_LIMIT,
-        IP_C: Why.BEST_PRIORITY,
+        IP_B: RuleEffect.SIZE_LIMIT,
+        IP_C: RuleEffect.BEST_PRIORITY,
     }
 
 

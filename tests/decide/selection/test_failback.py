@@ -5,18 +5,18 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "198.51.100.1"
 
 
-def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
+def site_endpoint(site: str, address: str, priority: int = 0) -> EndpointSpec:
     return replace(make_endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
-def start_sim(*endpoints: str | Endpoint, **policy: object) -> ControllerSim:
+def start_sim(*endpoints: str | EndpointSpec, **policy: object) -> ControllerSim:
     sim = ControllerSim(
         settings(make_balancer(WWW, *endpoints, failback="manual", **policy))
     ).start()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec, cname_endpoint
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import critical_kinds, endpoints_of
@@ -15,7 +15,7 @@ PRIMARY, STANDBY = "192.0.2.1", "192.0.2.2"
 def start(*targets: str, pool_name: str = "pool.example.org", **policy: object) -> ControllerSim:
     pool = make_balancer(pool_name, *endpoints_of([PRIMARY], [STANDBY]), ttl=120)
     endpoints = (
-        cname_endpoint(WWW, Endpoint(Monitor("tcp", target, 80), target, priority), target)
+        cname_endpoint(WWW, EndpointSpec(Monitor("tcp", target, 80), target, priority), target)
         for priority, target in enumerate(targets)
     )
     www = make_balancer(WWW, *endpoints, record="CNAME", **policy)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
@@ -26,7 +26,9 @@ def new_sim(
     **policy,
 ) -> ControllerSim:
     endpoints = (
-        Endpoint(Monitor("tcp", address, 6379, service="redis", role="primary"), address, priority)
+        EndpointSpec(
+            Monitor("tcp", address, 6379, service="redis", role="primary"), address, priority
+        )
         for address, priority in priorities.items()
     )
     lb = make_balancer(NAME, *endpoints, enough=1, **policy)

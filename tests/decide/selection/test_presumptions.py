@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import CommandKind
@@ -19,7 +19,7 @@ TIMEOUT = Reason("timeout")
 
 def started(priorities: Mapping[str, int], **policy: object) -> ControllerSim:
     endpoints = tuple(
-        Endpoint(monitor=Monitor("https", address, 443), address=address, priority=priority)
+        EndpointSpec(monitor=Monitor("https", address, 443), address=address, priority=priority)
         for address, priority in priorities.items()
     )
     sim = ControllerSim(settings(LoadBalancer(WWW, endpoints, Policy(**policy)))).start()

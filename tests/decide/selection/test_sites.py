@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
@@ -13,7 +13,7 @@ WWW, API, SHOP_NAME = "www.example.org", "api.example.org", "shop.example.org"
 FRA_IP_1, FRA_IP_2, AMS_IP_1, AMS_IP_2 = "192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"
 
 
-def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
+def site_endpoint(site: str, address: str, priority: int = 0) -> EndpointSpec:
     return replace(make_endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
@@ -147,7 +147,7 @@ def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> N
     assert alert.next == "dnslbctl clear site:fra"
 
 
-def site_endpoints(site: str, ip_prefix: str, count: int, priority: int = 0) -> list[Endpoint]:
+def site_endpoints(site: str, ip_prefix: str, count: int, priority: int = 0) -> list[EndpointSpec]:
     return [site_endpoint(site, f"{ip_prefix}.{i}", priority) for i in range(1, count + 1)]
 
 
@@ -157,7 +157,7 @@ FRA_ENDPOINTS, AMS_ENDPOINTS = (
 )
 
 
-def vote_down(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
+def vote_down(sim: ControllerSim, endpoints: list[EndpointSpec]) -> None:
     sim.vote_all({e.address: "down" for e in endpoints})
 
 

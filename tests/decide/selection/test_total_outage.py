@@ -7,7 +7,7 @@ import pytest
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.operator_commands import CommandKind
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
@@ -279,7 +279,7 @@ def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period(
     assert published_ips(sim) == (IP_C,)
 
 
-def alert_texts(status: Status, kind: str) -> list[str]:
+def alert_texts(status: ControllerStatus, kind: str) -> list[str]:
     return [alert.sentence for alert in status.attention if alert.kind == kind]
 
 

@@ -10,8 +10,8 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
-    Endpoint,
     EndpointSource,
+    EndpointSpec,
     LoadBalancer,
     Policy,
 )
@@ -58,7 +58,7 @@ def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
         (Monitor("tcp", ANY_ADDRESS, 1), f"tcp://{IP_A}:25"),
         (exec_monitor, f"exec://{IP_A}:25/bin/check {{host}}"),
     ):
-        source = EndpointSource(SOURCE_HOST, (Endpoint(template_monitor, ANY_ADDRESS),))
+        source = EndpointSource(SOURCE_HOST, (EndpointSpec(template_monitor, ANY_ADDRESS),))
         (lb,) = with_discovered_endpoints(
             (LoadBalancer(WWW, (), sources=(source,)),), {SOURCE_HOST: (malicious_target,)}
         )

@@ -3,19 +3,19 @@
 from collections import Counter
 
 from dnslb.decide.zones.partial_changes import reduce_changes
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 
 RRSET_KEY = RRsetKey("www.example.org", "A")
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def make_change(old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> Change:
-    return Change(
+def make_change(old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> RRsetChange:
+    return RRsetChange(
         RRSET_KEY, RRset(RRSET_KEY, 60, old_ips), RRset(RRSET_KEY, 60, new_ips), "a test", "health"
     )
 
 
-def reduced_addresses(full_change: Change, **refusal_counts: int) -> tuple[str, ...]:
+def reduced_addresses(full_change: RRsetChange, **refusal_counts: int) -> tuple[str, ...]:
     """Return the next part's addresses, for a name whose other IP version has enough."""
     refusals_by_ip = Counter(
         {{"B": IP_B, "C": IP_C}[label]: count for label, count in refusal_counts.items()}

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteOutcome
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
@@ -296,7 +296,7 @@ def address_rejecting_sim(
     return sim
 
 
-def standby_endpoint(address: str) -> Endpoint:
+def standby_endpoint(address: str) -> EndpointSpec:
     return make_endpoint(f"tcp://{address}:80", priority=1)
 
 

@@ -18,10 +18,10 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import (
     Capabilities,
-    Change,
     Failure,
     Plan,
     RRset,
+    RRsetChange,
     RRsetKey,
     WriteOutcome,
     WriteReceipt,
@@ -122,7 +122,8 @@ def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) ->
 def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
     keys = [RRsetKey(name, "A") for name in ("api.example.org", WWW)]
     api_change, www_change = (
-        Change(k, RRset(k, 60, (IP_A, IP_B)), RRset(k, 60, (IP_A,)), "", "health") for k in keys
+        RRsetChange(k, RRset(k, 60, (IP_A, IP_B)), RRset(k, 60, (IP_A,)), "", "health")
+        for k in keys
     )
     quarantine = RefusalQuarantine()
     quarantine.set_pending([api_change], set(), Now(0, 0, 0))
@@ -140,10 +141,10 @@ def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
 def test_retry_of_a_failover_is_sent_ahead_of_a_new_name(failure: Failure) -> None:
     www_key = RRsetKey(WWW, "A")
     api_key = RRsetKey("api.example.org", "A")
-    failover = Change(
+    failover = RRsetChange(
         www_key, RRset(www_key, 60, (IP_A, IP_B)), RRset(www_key, 60, (IP_A,)), "", "health"
     )
-    creation = Change(api_key, None, RRset(api_key, 60, (IP_A,)), "", "health")
+    creation = RRsetChange(api_key, None, RRset(api_key, 60, (IP_A,)), "", "health")
     quarantine = RefusalQuarantine()
     quarantine.set_pending([failover], {WWW}, Now(0, 0, 0))
     quarantine.record_failure([failover], failure, Now(0, 0, 0))
@@ -179,9 +180,9 @@ def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None
 
 
 def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
-    def creation_change(name: str) -> Change:
+    def creation_change(name: str) -> RRsetChange:
         key = RRsetKey(name, "A")
-        return Change(key, None, RRset(key, 60, (IP_A,)), "a test", "health")
+        return RRsetChange(key, None, RRset(key, 60, (IP_A,)), "a test", "health")
 
     quarantine, pending_changes, overdue_counts = (
         RefusalQuarantine(),

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.watchable import Watchable
 from dnslbctl.__main__ import main
 from dnslbctl.command import watch_mode
@@ -32,13 +32,13 @@ class ScriptedDaemon:
         self._daemon: Daemon | None = None
         monkeypatch.setenv("DNSLB_SOCKET", str(path))
 
-    def start(self, status: Status = UP_STATUS, *events: str) -> None:
+    def start(self, status: ControllerStatus = UP_STATUS, *events: str) -> None:
         entries = [make_log_entry(event) for event in events]
         self._daemon = self._exit_stack.enter_context(
             running_daemon(self.path, status, entries=entries)
         )
 
-    def set_status(self, status: Status) -> None:
+    def set_status(self, status: ControllerStatus) -> None:
         assert self._daemon is not None
         self._daemon.fake_ops.status = Watchable(status)
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslbctl.connection import startup_wait
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.members import CliRunner
@@ -106,7 +106,7 @@ each_unchecked_status = pytest.mark.parametrize(
 
 @each_unchecked_status
 def test_check_waits_for_the_first_results(
-    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: Status
+    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: ControllerStatus
 ) -> None:
     pauses_s: list[float] = []
 
@@ -122,7 +122,7 @@ def test_check_waits_for_the_first_results(
 
 @each_unchecked_status
 def test_check_fails_without_the_first_results(
-    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: Status
+    daemon: Daemon, cli: CliRunner, monkeypatch: pytest.MonkeyPatch, status: ControllerStatus
 ) -> None:
     daemon.set_status(status)
     monkeypatch.setattr(startup_wait, "POLL_INTERVAL_S", 3600.0)  # Longer than any timeout.

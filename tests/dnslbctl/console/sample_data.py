@@ -6,12 +6,18 @@ The values are plausible, but were not computed by the controller.
 from dataclasses import replace
 
 from dnslb.control.serializers import InstanceInfo
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterView, MemberView
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
-from dnslb.model.views.status import AlertFacts, EndpointView, LogEntry, Status, StatusAlert
+from dnslb.model.views.status import (
+    AlertFacts,
+    ControllerStatus,
+    EndpointView,
+    LogEntry,
+    StatusAlert,
+)
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.model.votes.recent_votes import RecentVotes
 from tests.doubles.operations import (
@@ -41,7 +47,7 @@ def endpoint_views(
 def _endpoint_published_as(url: str, address: str) -> EndpointView:
     """Build an endpoint whose checked address differs from its published address."""
     return ep(url, "up")._replace(
-        endpoint=Endpoint(Monitor.from_url(url), address), since_wall=NOW_WALL - 7200
+        endpoint=EndpointSpec(Monitor.from_url(url), address), since_wall=NOW_WALL - 7200
     )
 
 
@@ -93,7 +99,7 @@ def round_trip_s(monitor: Monitor) -> float | None:
     return {"https": 0.0234, "http": 0.0042, "tcp": 0.0007}[monitor.protocol]
 
 
-BUSY_STATUS: Status = make_status(
+BUSY_STATUS: ControllerStatus = make_status(
     make_lb_view(
         "api.example.org",
         *api_endpoints,
@@ -193,7 +199,7 @@ BUSY_STATUS: Status = make_status(
 )
 
 
-def _with_agents(status: Status) -> Status:
+def _with_agents(status: ControllerStatus) -> ControllerStatus:
     """Add three agents, of which one is not reporting and one disagrees on one endpoint."""
     agent_views = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
@@ -208,7 +214,7 @@ def _with_agents(status: Status) -> Status:
     return replace(status, agents=tuple(agent_views), recent=_recent_votes(status))
 
 
-def _recent_votes(status: Status) -> RecentVotes:
+def _recent_votes(status: ControllerStatus) -> RecentVotes:
     """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
     down_since_by_index = {
         status.monitors.index_of[endpoint.endpoint.monitor]: endpoint.since_wall

@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 from dnslb.control.watch import snapshot_chunks
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslbctl.console.forms.preview import commands_per_choice, preview_cache_key
 from dnslbctl.state.viewmodel import ViewModel
 from tests.control.previews import build_preview
@@ -15,11 +15,13 @@ def parse_event_data(event: bytes) -> dict[str, Any]:
     return json.loads(event.partition(b"data: ")[2])  # type: ignore[no-any-return]
 
 
-def snapshot_event(status: Status) -> dict[str, Any]:
+def snapshot_event(status: ControllerStatus) -> dict[str, Any]:
     return parse_event_data(b"".join(snapshot_chunks(1, watch_state(status))))
 
 
-def populate_previews(form: Any, model: ViewModel, status: Status, **selected: str) -> None:
+def populate_previews(
+    form: Any, model: ViewModel, status: ControllerStatus, **selected: str
+) -> None:
     """Request a preview as the console does, with these options selected."""
     model.previews = {
         preview_cache_key(commands): build_preview(status, *commands)

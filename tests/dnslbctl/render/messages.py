@@ -5,13 +5,13 @@ from typing import Any
 
 from dnslb.control import serializers
 from dnslb.model.election.cluster import ClusterView
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from tests.dnslbctl.sample_data import TROUBLED_STATUS
 from tests.doubles.operations import INSTANCE_INFO, NOW, SINGLETON_CLUSTER
 
 
 def status(
-    source_status: Status = TROUBLED_STATUS,
+    source_status: ControllerStatus = TROUBLED_STATUS,
     cluster: ClusterView = SINGLETON_CLUSTER,
     **info_fields: object,
 ) -> Any:

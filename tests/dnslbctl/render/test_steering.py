@@ -6,7 +6,7 @@ from dnslb.control.served_records import served_dns_message
 from dnslb.control.watch import snapshot_chunks, with_leader_data
 from dnslb.control.why import why_message
 from dnslb.model.steering import Pool, SteeredName, SteeredView, SteeringState
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.render.headline import headline
 from dnslbctl.render.overview import overview
@@ -22,7 +22,7 @@ TERMINAL = Terminal(width=120, colour=False, unicode=True)
 POOLS = (Pool("a.example.org", 3), Pool("b.example.org", 1))
 
 
-def steered_status(state: SteeringState, name: str = "www.example.org") -> Status:
+def steered_status(state: SteeringState, name: str = "www.example.org") -> ControllerStatus:
     lbs = (make_lb_view(pool.name, ep(f"tcp://192.0.2.{pool.weight}:80")) for pool in POOLS)
     return make_status(*lbs, steered={name: SteeredView(SteeredName(name, POOLS), state, "why")})
 

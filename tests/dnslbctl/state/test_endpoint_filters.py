@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.control.serializers import endpoint_chunks
 from dnslb.model.operator_commands import Override
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslbctl.errors import Refused
 from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints
 from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
@@ -25,7 +25,7 @@ def endpoint_at_site(site: str, url: str, *state: Any, **fields: Any) -> Any:
     return endpoint_view._replace(endpoint=replace(endpoint_view.endpoint, site=site))
 
 
-def sample_status() -> Status:
+def sample_status() -> ControllerStatus:
     return make_status(
         make_lb_view(
             "b.org",

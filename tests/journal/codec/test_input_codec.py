@@ -14,13 +14,13 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import (
-    Change,
     ConfirmedRRset,
     ExpectedRRset,
     Failure,
     Plan,
     ReadOutcome,
     RRset,
+    RRsetChange,
     RRsetKey,
     SerialComparison,
     ServerLag,
@@ -42,7 +42,7 @@ NOW = Now(1.5, 2.5, 3.25)
 NAME, ZONE = "www.example.org", "example.org"
 RRSET_KEY = RRsetKey(NAME, "A")
 RRSET = RRset(RRSET_KEY, 60, ("192.0.2.1",))
-PLAN = Plan(ZONE, (Change(RRSET_KEY, None, RRSET, "why", "health"),), 3)
+PLAN = Plan(ZONE, (RRsetChange(RRSET_KEY, None, RRSET, "why", "health"),), 3)
 TOKEN = FencingToken("us", 1, 2, "nonce")
 FAILURE = Failure("temporary", "no answer", 2.5)
 SETTINGS = settings(make_balancer(NAME, "192.0.2.1", "192.0.2.2"))

@@ -10,10 +10,10 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.diff import ChangeComparison, compare_changes
 from dnslb.journal.what_if.simulated_controller import SimulatedChange
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -89,7 +89,7 @@ def test_checks_that_share_a_url_keep_their_own_votes(
     def settings_with(changes):
         def endpoints_for(name):
             options = options_for(name) | (changes if name == failing_name else {})
-            return (Endpoint(Monitor("http", host, 80, "/", **options), host) for host in hosts)
+            return (EndpointSpec(Monitor("http", host, 80, "/", **options), host) for host in hosts)
 
         return settings(*(make_balancer(name, *endpoints_for(name)) for name in NAMES[:2]))
 
@@ -193,7 +193,7 @@ def make_change(at_wall: float, old_ips: str, new_ips: str) -> ChangeView:
 
 def simulated_change(at_wall: float, old_ips: str, new_ips: str) -> SimulatedChange:
     rrsets = (RRset(RRSET_KEY, 60, (*addresses,)) for addresses in (old_ips, new_ips))
-    return SimulatedChange(at_wall, Change(RRSET_KEY, *rrsets, "why", "health"))
+    return SimulatedChange(at_wall, RRsetChange(RRSET_KEY, *rrsets, "why", "health"))
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from dnslb.model.balancers.auto_checks import (
     template_endpoint,
     with_auto_checks,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.sources.receiver.reason_text import decode_reason
@@ -47,7 +47,7 @@ def detection_results(**responses_by_server: tuple[str, str]) -> list[DetectionR
     ]
 
 
-def check_urls(template: Endpoint, auto_check: AutoCheck) -> list[str]:
+def check_urls(template: EndpointSpec, auto_check: AutoCheck) -> list[str]:
     return [endpoint.monitor.url for endpoint in expand_check(template, auto_check)]
 
 

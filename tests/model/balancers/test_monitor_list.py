@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 
@@ -30,7 +30,9 @@ def test_each_monitor_is_found_in_the_other_list_or_points_past_its_end():
 
 
 def test_index_covers_shared_and_removed_endpoints_and_anchors():
-    first, shared, removed, anchor = (Endpoint(monitor, monitor.host) for monitor in MONITORS[:4])
+    first, shared, removed, anchor = (
+        EndpointSpec(monitor, monitor.host) for monitor in MONITORS[:4]
+    )
     lbs = [
         LoadBalancer("a.example.org", (first, shared), removed=(removed,)),
         LoadBalancer("b.example.org", (shared,)),

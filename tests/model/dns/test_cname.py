@@ -5,14 +5,14 @@ import pytest
 from dnslb.errors import InvalidValue, PlanRefused
 from dnslb.model.balancers.loadbalancer import address_of, rtype_of
 from dnslb.model.cname import to_target
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 
 ZONE, NAME = "example.org", "www.example.org"
 
 
-def creation_change(name: str, rtype: str, *values: str) -> Change:
+def creation_change(name: str, rtype: str, *values: str) -> RRsetChange:
     key = RRsetKey(name, rtype)
-    return Change(key, None, RRset(key, 60, values), "a test", "health")
+    return RRsetChange(key, None, RRset(key, 60, values), "a test", "health")
 
 
 @pytest.mark.parametrize("text", ["1a.cdn.example", "1A.CDN.Example."])

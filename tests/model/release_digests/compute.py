@@ -32,8 +32,9 @@ NEW_NAME_BY_OLD = {
     "prints_of": "load_balancer_digests",
     "parts_of": "digest_parts",
     "held_id": "held_change_id",
+    "Change": "RRsetChange",
 }
-"""Today's names of functions that the releases know by another name."""
+"""Today's names of functions and classes that the releases know by another name."""
 
 
 def is_at_least(release: str, minimum: str) -> bool:

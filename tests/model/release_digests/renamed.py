@@ -13,7 +13,7 @@ from types import CodeType
 DIGESTS_DIR = Path(__file__).resolve().parent
 RENAMED_CLASSES = {
     "Monitor",
-    "Endpoint",
+    "EndpointSpec",
     "EndpointSource",
     "Policy",
     "LoadBalancer",

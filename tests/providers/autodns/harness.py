@@ -12,7 +12,7 @@ from typing import Any
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.autodns.http import AutoDnsHttp
 from dnslb.providers.autodns.provider import AutoDnsProvider
@@ -101,7 +101,7 @@ class AutoDnsHarness:
         return Plan(
             ZONE,
             tuple(
-                Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
+                RRsetChange(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
                 for key, rrset in desired_by_key.items()
             ),
             TOKEN.term,

@@ -19,7 +19,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, Plan, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Plan, RRsetChange, RRsetKey, WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.autodns.provider import AutoDnsProvider
 from tests.doubles.autodns.server import BAD_GATEWAY_HTML, RecordedRequest
@@ -66,7 +66,7 @@ class MultiZoneHarness:
 
     def plan(self, zone: str, *new_ips: str, old_ips: Collection[str] = (DOWN_IP, UP_IP)) -> Plan:
         key = RRsetKey(f"www.{zone}", "A")
-        change = Change(
+        change = RRsetChange(
             key,
             address_rrset(key.name, *old_ips),
             address_rrset(key.name, *new_ips),

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.dns.records import Change, RRset, RRsetKey
+from dnslb.model.dns.records import RRset, RRsetChange, RRsetKey
 from dnslb.providers.autodns.responses import AutoDnsResponse
 from dnslb.providers.autodns.zone import PatchBody, build_patch_body, parse_zone_contents
 from dnslb.providers.common.service_zone import ZoneSnapshot, names_to_read
@@ -29,7 +29,7 @@ def snapshot_of(zones: ZoneStore) -> ZoneSnapshot:
     )
 
 
-def patch_body_for(snapshot: ZoneSnapshot, changes: list[Change]) -> PatchBody:
+def patch_body_for(snapshot: ZoneSnapshot, changes: list[RRsetChange]) -> PatchBody:
     return build_patch_body(ZONE, snapshot.edits(changes))
 
 
@@ -96,7 +96,7 @@ def test_patch_yields_desired_records_and_changes_nothing_else(
         key = RRsetKey(name, "A")
         new_rrset = None if rrset_spec is None else RRset(key, rrset_spec[1], rrset_spec[0])
         changes.append(
-            Change(key, old_snapshot.rrsets.get(key), new_rrset, "a test", "health", "a test")
+            RRsetChange(key, old_snapshot.rrsets.get(key), new_rrset, "a test", "health", "a test")
         )
     body = patch_body_for(old_snapshot, changes)
     untouched_records = [r for r in records if r not in body["resourceRecordsRem"]]
@@ -116,7 +116,7 @@ def test_no_op_change_produces_an_empty_patch(records: list[dict[str, Any]]) -> 
     zones = ZoneStore()
     zones.add(ZONE, [{**r, "ttl": 60} for r in records])
     snapshot = snapshot_of(zones)
-    changes = [Change(k, r, r, "a test", "health") for k, r in snapshot.rrsets.items()]
+    changes = [RRsetChange(k, r, r, "a test", "health") for k, r in snapshot.rrsets.items()]
     assert patch_body_for(snapshot, changes) == {"resourceRecordsAdd": [], "resourceRecordsRem": []}
 
 
@@ -126,7 +126,7 @@ def test_names_are_written_relative_and_the_apex_empty() -> None:
     changes = []
     for name in NAMES:
         rrset = RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",))
-        changes.append(Change(rrset.key, None, rrset, "a test", "health"))
+        changes.append(RRsetChange(rrset.key, None, rrset, "a test", "health"))
     body = patch_body_for(snapshot_of(zones), changes)
     assert [addition["name"] for addition in body["resourceRecordsAdd"]] == ["", "www", "*", "new"]
 

@@ -7,7 +7,7 @@ import dns.update
 import trio
 
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
@@ -33,7 +33,7 @@ def make_plan(
         deleted_keys
     )
     changes = tuple(
-        Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
+        RRsetChange(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
         for key, rrset in desired_by_key.items()
     )
     return Plan(reading.zone, changes, TOKEN.term)

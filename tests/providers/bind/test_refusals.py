@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.dns.records import Change, Plan, RRset
+from dnslb.model.dns.records import Plan, RRset, RRsetChange
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import (
@@ -51,7 +51,7 @@ def make_plan(
     zone: str = ZONE, new_rrset: RRset = NEW_RRSET, old_rrset: RRset | None = OLD_RRSET
 ) -> Plan:
     """Build a plan without reading the zone."""
-    change = Change(new_rrset.key, old_rrset, new_rrset, "a test", "health")
+    change = RRsetChange(new_rrset.key, old_rrset, new_rrset, "a test", "health")
     return Plan(zone, (change,), TOKEN.term)
 
 

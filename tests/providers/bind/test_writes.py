@@ -15,7 +15,7 @@ import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.readiness import WriteBlocked
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.net.dns.wire import encode_query
 from dnslb.providers.bind import reader
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX
@@ -305,7 +305,7 @@ async def test_change_of_a_signed_zone_is_served_with_its_signature(
 
 def creation_plan(name: str = WWW) -> Plan:
     rrset = address_rrset(name, "192.0.2.1")
-    return Plan(ZONE, (Change(rrset.key, None, rrset, "a test", "health"),), TOKEN.term)
+    return Plan(ZONE, (RRsetChange(rrset.key, None, rrset, "a test", "health"),), TOKEN.term)
 
 
 def make_scripted_provider(scripted_server: ScriptedServer) -> Rfc2136Provider:
@@ -404,7 +404,7 @@ async def test_cancelled_write_leaks_no_connection(
 @pytest.mark.slow
 async def test_refused_write_releases_its_concurrency_slot(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
-    change = Change(
+    change = RRsetChange(
         WWW_A_KEY,
         address_rrset(WWW, "192.0.2.7"),
         address_rrset(WWW, "192.0.2.8"),

@@ -9,7 +9,7 @@ from typing import Any, Self
 import trio
 
 from dnslb.errors import DnslbError
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.ports import PreparedWrite
 from dnslb.providers.common.generic_provider import ServiceFence, ServiceProvider
@@ -167,12 +167,12 @@ def run_in_process(provider: OctodnsProvider, **hooks_by_name: Any) -> OctodnsPr
     return provider
 
 
-def make_change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
+def make_change(old_rrset: RRset | None, new_rrset: RRset | None) -> RRsetChange:
     key = (old_rrset or new_rrset or NEW_RRSET).key
-    return Change(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
+    return RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
 
 
-def plan(*changes: Change) -> Plan:
+def plan(*changes: RRsetChange) -> Plan:
     return Plan(ZONE, changes, TOKEN.term)
 
 

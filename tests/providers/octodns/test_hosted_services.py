@@ -11,7 +11,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, Plan, RRsetKey
+from dnslb.model.dns.records import Plan, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_default_settings
 from dnslb.providers.octodns.class_loader import load_provider_class
@@ -231,7 +231,7 @@ async def test_only_a_drain_needs_a_new_read_after_the_zone_was_paused(
     reading = await harness.read()
     assert not reading.is_proxy_paused
     key = RRsetKey(WWW, "A")
-    change = Change(key, reading.rrsets[key], address_rrset(WWW, IP_2), "test", cause)
+    change = RRsetChange(key, reading.rrsets[key], address_rrset(WWW, IP_2), "test", cause)
     harness.api.zones[0]["paused"] = True
     if cause == "operator":
         with pytest.raises(ProviderConflict, match="was paused"):
@@ -265,7 +265,7 @@ async def test_proxied_name_that_others_deleted_is_restored_proxied(
 async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    restore_change = Change(
+    restore_change = RRsetChange(
         RRsetKey(WWW, "A"), None, address_rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
     )
     await apply_plan(cloudflare_harness.provider, Plan(ZONE, (restore_change,), TOKEN.term))
@@ -281,7 +281,7 @@ async def test_last_proxied_record_is_removed_only_by_a_release(
     with pytest.raises(ProviderRefusal, match="and expose the origin server"):
         await cloudflare_harness.publish(WWW)
     key = RRsetKey(WWW, "A")
-    release_change = Change(
+    release_change = RRsetChange(
         key, (await cloudflare_harness.read()).rrsets[key], None, "a test", "release", "released"
     )
     await apply_plan(cloudflare_harness.provider, Plan(ZONE, (release_change,), TOKEN.term))

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
@@ -26,7 +26,7 @@ async def write_rrset(
 ) -> None:
     key = (old_rrset or new_rrset or NEW_RRSET).key
     plan = Plan(
-        ZONE, (Change(key, old_rrset, new_rrset, "a test", "health", "a test"),), TOKEN.term
+        ZONE, (RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test"),), TOKEN.term
     )
     prepared_write = await dns_provider.prepare(plan, TOKEN)
     try:

@@ -16,7 +16,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.redaction import REDACTED
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
@@ -69,8 +69,8 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, make_api_rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
     dns_provider = PowerDnsProvider(RacingService(pdns.url, lambda: API_KEY), TOKEN.owner_id)
     changes = (
-        Change(OLD_RRSET.key, OLD_RRSET, NEW_RRSET, "t", "health"),
-        Change(new_rrset.key, None, new_rrset, "t", "health"),
+        RRsetChange(OLD_RRSET.key, OLD_RRSET, NEW_RRSET, "t", "health"),
+        RRsetChange(new_rrset.key, None, new_rrset, "t", "health"),
     )
     prepared_write = await dns_provider.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
     with pytest.raises(ProviderRefusal, match="Conflicts with pre-existing RRset"):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.zonefile import checkzone as checkzone_module
 from dnslb.providers.zonefile.checkzone import ALERT_KIND, ALERTS_MAX, NewZoneFileChecker
@@ -74,7 +74,7 @@ class ZoneDirectoryHarness:
     async def replace_address(self, old_octet: int, new_octet: int) -> None:
         key = RRsetKey(f"www.{ZONE}", "A")
         old_rrset, new_rrset = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (old_octet, new_octet))
-        plan = Plan(ZONE, (Change(key, old_rrset, new_rrset, "a test", "health"),), 0)
+        plan = Plan(ZONE, (RRsetChange(key, old_rrset, new_rrset, "a test", "health"),), 0)
         prepared_write = await self.provider.prepare(plan, TOKEN)
         await prepared_write.send()
         await prepared_write.aclose()
@@ -212,7 +212,7 @@ async def test_existing_errors_do_not_block_adding_a_name(
     file.write_text(f"{TEXT}{line}\n")
     key = RRsetKey(f"new.{ZONE}", "A")
     await zone_dir.provider.read(ZONE, frozenset({key.name}))
-    change = Change(key, None, RRset(key, 60, ("192.0.2.9",)), "a test", "health")
+    change = RRsetChange(key, None, RRset(key, 60, ("192.0.2.9",)), "a test", "health")
     prepared_write = await zone_dir.provider.prepare(Plan(ZONE, (change,), 0), TOKEN)
     await prepared_write.send()
     await prepared_write.aclose()

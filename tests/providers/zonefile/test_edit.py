@@ -7,7 +7,7 @@ from textwrap import dedent
 import pytest
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, next_serial
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey, next_serial
 from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
 from tests.programs import require_program
@@ -22,14 +22,16 @@ def parse_zone(body: str, header: str = ZONE_HEADER) -> ZoneText:
     return parse_zone_file(header + dedent(body), ZONE, "the zone", NAMES)
 
 
-def make_change(zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: int = 60) -> Change:
+def make_change(
+    zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: int = 60
+) -> RRsetChange:
     key = RRsetKey(f"{name}.{ZONE}", rtype)
     old_rrset = rrsets_of(zone, locate_entries(zone, [key.name])).get(key)
     new_rrset = RRset(key, ttl, tuple(sorted(values))) if values else None
-    return Change(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
+    return RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
 
 
-def edited_text(zone: ZoneText, *changes: Change) -> str:
+def edited_text(zone: ZoneText, *changes: RRsetChange) -> str:
     zone = apply_plan(zone, Plan(ZONE, changes, 0), "the zone")
     text = zone.text
     assert parse_zone_file(text, ZONE, "the zone", NAMES).records == zone.records

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import event, example, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.providers.common.readiness_trial import find_blockers, trial_withdrawal
 from dnslb.providers.zonefile.edit import ZoneTextEditor, apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.lint import find_zone_errors
@@ -50,7 +50,9 @@ def desired_states(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
 def plan_for(zone: ZoneText, desired_by_key: dict[RRsetKey, RRset | None]) -> Plan | None:
     current_by_key = rrsets_of(zone, locate_entries(zone, MANAGED_NAMES))
     changes = tuple(
-        Change(key, current_by_key.get(key), new_rrset, "a test", "health", "a test empties it")
+        RRsetChange(
+            key, current_by_key.get(key), new_rrset, "a test", "health", "a test empties it"
+        )
         for key, new_rrset in desired_by_key.items()
         if current_by_key.get(key) != new_rrset
     )
@@ -167,7 +169,10 @@ def test_rrset_that_needs_no_trial_can_lose_any_address(
         change
         for rrset in rrsets
         if not (editor.may_refuse_withdrawal(rrset.key) or rrset.key.name in editor.cnames)
-        for change in (trial_withdrawal(rrset), Change(rrset.key, rrset, None, "test", "health"))
+        for change in (
+            trial_withdrawal(rrset),
+            RRsetChange(rrset.key, rrset, None, "test", "health"),
+        )
     ]
     event(f"skips a trial: {bool(changes)}")
     assert find_blockers(changes, lambda change: editor.edit([change])) == {}

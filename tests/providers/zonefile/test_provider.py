@@ -21,7 +21,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import (
@@ -107,7 +107,7 @@ def www_rrset(*values: str) -> RRset:
 
 
 def change_plan(old_rrset: RRset, new_rrset: RRset) -> Plan:
-    return Plan(ZONE, (Change(WWW_KEY, old_rrset, new_rrset, "a test", "health"),), 0)
+    return Plan(ZONE, (RRsetChange(WWW_KEY, old_rrset, new_rrset, "a test", "health"),), 0)
 
 
 FAILOVER_PLAN = change_plan(www_rrset("192.0.2.1"), www_rrset("192.0.2.2"))
@@ -291,7 +291,7 @@ async def test_older_serial_is_noticed_and_raised(zone_path: Path) -> None:
     reading = await provider.read(ZONE, MANAGED_NAMES)
     assert reading.serial_fell
     deployed_text, current_rrset = zone_path.read_text(), reading.rrsets[WWW_KEY]
-    renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
+    renewal = RRsetChange(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert zone_path.read_text() == deployed_text.replace(" 8 ", " 10 ")
     assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
@@ -318,7 +318,7 @@ async def test_content_change_without_serial_increase_is_detected_and_fixed(
     reading = await provider.read(ZONE, MANAGED_NAMES)
     assert reading.serial_fell
     current_rrset = reading.rrsets[WWW_KEY]
-    renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
+    renewal = RRsetChange(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert zone_path.read_text() == deployed_text.replace(f" {serial} ", " 9 ")
     assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
@@ -525,7 +525,7 @@ def resize_plan(name: str, new_count: int, old_count: int = 0) -> Plan:
         else None
         for address_count in (old_count, new_count)
     )
-    return Plan(ZONE, (Change(key, old_rrset, new_rrset, "a test", "health", "a test"),), 0)
+    return Plan(ZONE, (RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test"),), 0)
 
 
 async def test_name_that_makes_servers_refuse_the_zone_is_not_written(zone_path: Path) -> None:
@@ -601,7 +601,7 @@ async def test_more_types_than_servers_load_are_not_written(zone_path: Path) -> 
     zone_path.write_text(TEXT + "".join(other_records[:99]))
     await write(provider, resize_plan("full", 1))
     aaaa_rrset = RRset(RRsetKey(f"full.{ZONE}", "AAAA"), 60, ("2001:db8::1",))
-    plan = Plan(ZONE, (Change(aaaa_rrset.key, None, aaaa_rrset, "a test", "health"),), 0)
+    plan = Plan(ZONE, (RRsetChange(aaaa_rrset.key, None, aaaa_rrset, "a test", "health"),), 0)
     with pytest.raises(ProviderRefusal, match=r"full\.example\.org would have 101 record types"):
         await write(provider, plan)
     zone_path.write_text(TEXT + "".join(other_records))  # so their server loads that many
@@ -741,7 +741,7 @@ async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) ->
         key = RRsetKey(f"www.{zone}", "A")
         old_rrset, new_rrset = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (1, 2))
         await write(
-            provider, Plan(zone, (Change(key, old_rrset, new_rrset, "a test", "health"),), 0)
+            provider, Plan(zone, (RRsetChange(key, old_rrset, new_rrset, "a test", "health"),), 0)
         )
         finished_zones.append(zone)
 

@@ -7,7 +7,7 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from dnslb.model.dns.records import Change, Plan, Rollback, RRset, RRsetKey, ServerSerial
+from dnslb.model.dns.records import Plan, Rollback, RRset, RRsetChange, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import reload_verification as served_module
@@ -102,9 +102,9 @@ async def test_server_that_does_not_load_the_new_serial_is_reported(
     assert await rejection_reason(*responses) == expected_reason
 
 
-def make_change(label: str, old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
+def make_change(label: str, old_rrset: RRset | None, new_rrset: RRset | None) -> RRsetChange:
     key = RRsetKey(f"{label}.{ZONE}", "A")
-    return Change(key, old_rrset, new_rrset, "a test", "health", "a test")
+    return RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test")
 
 
 def make_rrset(label: str, *values: str, ttl: int = 60) -> RRset:
@@ -119,7 +119,9 @@ def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served_module, "LOAD_S_MAX", 0.0)
 
 
-async def verify_reload(file: Path, servers: ScriptedServers, *changes: Change) -> Rollback | None:
+async def verify_reload(
+    file: Path, servers: ScriptedServers, *changes: RRsetChange
+) -> Rollback | None:
     provider = ZoneFileProvider(file.parent, "true", query_serials=servers.query_serials)
     token, plan = FencingToken("tests", 1, 0, "nonce"), Plan(ZONE, changes, 0)
     prepared_write = await provider.prepare(plan, token)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
 from dnslb.providers.zonefile.edit import apply_plan, serial_of
 from dnslb.providers.zonefile.lint import find_zone_errors
 from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
@@ -35,7 +35,7 @@ def test_edit_raises_the_serial_of_every_copy(copy: str, tmp_path: Path) -> None
     zone = parse_zone(f"{HEADER}{copy};; XFR size: 5 records\n")
     assert named_accepts(zone.text, tmp_path)
     before, after = RRset(WWW, 60, ("192.0.2.1",)), RRset(WWW, 60, ("192.0.2.2",))
-    change = Change(WWW, before, after, "a test", "health")
+    change = RRsetChange(WWW, before, after, "a test", "health")
     text = apply_plan(zone, Plan(ZONE, (change,), 0), "the zone").text
     assert serial_of(parse_zone(text)) == 8
     assert named_accepts(text, tmp_path)

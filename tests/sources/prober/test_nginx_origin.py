@@ -21,7 +21,7 @@ from dnslb.model.balancers.auto_checks import (
     expand_check,
     template_endpoint,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor, Protocol
@@ -126,7 +126,7 @@ def nginx_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
 
 
 def balancers_for(monitor: Monitor) -> list[LoadBalancer]:
-    return [LoadBalancer("www.example.org", (Endpoint(monitor, "192.0.2.1"),))]
+    return [LoadBalancer("www.example.org", (EndpointSpec(monitor, "192.0.2.1"),))]
 
 
 class ReportQueue:
@@ -256,7 +256,7 @@ async def test_failure_names_its_cause_and_the_fix(
         report = await reports.wait_for(
             lambda report: any(r.cause for r in report.reasons.values())
         )
-    results = [detection_result(Endpoint(monitor, "192.0.2.1"), report.reasons[0])]
+    results = [detection_result(EndpointSpec(monitor, "192.0.2.1"), report.reasons[0])]
     assert cause in describe_detection_failure("www.example.org", results)
     assert advice in detection_failure_advice(results)
 

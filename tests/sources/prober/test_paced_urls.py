@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.balancers.paced_urls import with_paced_urls
 from dnslb.model.checks.check_failure_reason import Reason
@@ -25,7 +25,7 @@ class UrlSim(ScheduleSim):
         lbs = tuple(
             LoadBalancer(
                 name,
-                (Endpoint(Monitor("http", A, 80, "/", host_header=name), A),),
+                (EndpointSpec(Monitor("http", A, 80, "/", host_header=name), A),),
                 has_own_interval=False,
             )
             for name in names

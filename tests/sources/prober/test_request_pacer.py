@@ -8,7 +8,7 @@ import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.model.balancers.auto_checks import OK_RANGES
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions
@@ -77,7 +77,7 @@ async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> No
             scope.cancel()
 
     with running_nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(WAIT_TIMEOUT_S):
-        lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
+        lb = LoadBalancer("www.example.org", (EndpointSpec(monitor, monitor.host),))
         assert (await check_endpoints_once([lb])).failures == ()
         with trio.CancelScope() as scope:
             await prober.run(deliver, Watchable(MonitorList((monitor,))))

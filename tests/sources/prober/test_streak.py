@@ -1,4 +1,4 @@
-"""`Vote`: how consecutive check results change the reported state of an endpoint."""
+"""`MonitorVote`: how consecutive check results change the reported state of an endpoint."""
 
 from collections.abc import Iterator
 
@@ -7,13 +7,13 @@ import pytest
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, failed, inconclusive
-from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
+from dnslb.sources.prober.scheduling.vote import FAILING_STATES, MonitorVote
 
 RESULTS_BY_SYMBOL = {"+": PASS_RESULT, "-": failed("bad response"), "?": inconclusive("no memory")}
 
 
-def votes_after_each(result_symbols: str, rise: int, fall: int) -> Iterator[Vote]:
-    vote = Vote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
+def votes_after_each(result_symbols: str, rise: int, fall: int) -> Iterator[MonitorVote]:
+    vote = MonitorVote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
     for now, symbol in enumerate(result_symbols):
         vote.record_result(RESULTS_BY_SYMBOL[symbol], now, now)
         yield vote

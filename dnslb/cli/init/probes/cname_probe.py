@@ -5,7 +5,7 @@ from typing import NamedTuple
 from dnslb.advice.response_origin import describe_origin
 from dnslb.cli.init.probes.service_check_presets import check_for_port
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
-from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec, cname_endpoint
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.cname import to_target
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -48,7 +48,7 @@ async def probe_target(
         target = to_target(cname_target)
         url = normalize_url(f"{scheme}://{target}:{target_port}{url_path}")
         monitor = Monitor.from_url(url, allow_names=True, timeout_s=TIMEOUT_S)
-        endpoint = cname_endpoint(name, Endpoint(monitor, target), target)
+        endpoint = cname_endpoint(name, EndpointSpec(monitor, target), target)
         return await check_once(endpoint.monitor, CheckContext(trust_store, (name,)))
 
     schemes = [candidate for candidate in ("https", "http") if port in (0, HTTP_PORTS[candidate])]

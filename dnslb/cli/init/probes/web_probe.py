@@ -28,7 +28,7 @@ from dnslb.model.balancers.auto_checks import (
     healthy_results,
     template_endpoint,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, Method, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, ProxyVersion
@@ -141,22 +141,24 @@ class WebProber:
         statuses = ((address, self._budget.limiter_status(address)) for address in addresses)
         return replace(result, limiters=tuple(pair for pair in statuses if pair[1]))
 
-    async def _expects_proxy_header(self, endpoints: Sequence[Endpoint]) -> bool:
+    async def _expects_proxy_header(self, endpoints: Sequence[EndpointSpec]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
 
-        async def probe_server(server: Endpoint) -> bool:
+        async def probe_server(server: EndpointSpec) -> bool:
             async with self._limiter:
                 return await expects_proxy_protocol(replace(server.monitor, timeout_s=PORT_S_MAX))
 
         return any(await gather(detection_checks(endpoints), probe_server))
 
-    async def _run_detection(self, endpoints: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
+    async def _run_detection(
+        self, endpoints: Sequence[EndpointSpec]
+    ) -> tuple[DetectionResult, ...]:
         checks = detection_checks(endpoints)
         return tuple(
             map(detection_result, checks, await gather(checks, self._run_check), strict=False)
         )
 
-    async def _probe_servers(self, endpoints: Sequence[Endpoint], path: str) -> WebProbeResult:
+    async def _probe_servers(self, endpoints: Sequence[EndpointSpec], path: str) -> WebProbeResult:
         detections = await self._run_detection(endpoints)
         auto_check = detect_check(detections)
         if auto_check is None or auto_check.protocol == "tcp":
@@ -171,7 +173,7 @@ class WebProber:
         return WebProbeResult(detections, auto_check, stale_hosts, app_check)
 
     async def _probe_rejecting_servers(
-        self, endpoints: Sequence[Endpoint], path: str, detections: Sequence[DetectionResult]
+        self, endpoints: Sequence[EndpointSpec], path: str, detections: Sequence[DetectionResult]
     ) -> WebProbeResult | None:
         """Search servers that reject the requested page with a status such as 400.
 
@@ -295,7 +297,7 @@ class WebProber:
         finally:
             await client.aclose()
 
-    async def _run_check(self, endpoint: Endpoint) -> Reason | None:
+    async def _run_check(self, endpoint: EndpointSpec) -> Reason | None:
         context = CheckContext(self._trust, self._names_by_address[endpoint.address])
         monitor = endpoint.monitor
 
@@ -326,7 +328,10 @@ class WebProber:
         return self._is_unreachable[monitor.host_port]
 
     async def _find_default_page_hosts(
-        self, endpoints: Sequence[Endpoint], detections: Sequence[DetectionResult], check: AutoCheck
+        self,
+        endpoints: Sequence[EndpointSpec],
+        detections: Sequence[DetectionResult],
+        check: AutoCheck,
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 

@@ -23,7 +23,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command
-from dnslb.model.views.status import EndpointView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView
 from dnslb.model.votes.health import DOWN, UNKNOWN
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
@@ -71,7 +71,7 @@ class ClearEvidence:
 
     def __init__(
         self,
-        status: Watchable[Status],
+        status: Watchable[ControllerStatus],
         clock: Clock,
         check_monitors: CheckMonitors,
         passes: ReportedPasses,
@@ -249,7 +249,7 @@ class ClearEvidence:
             # Other members check only once they learn of the failure, and need as long as we did.
             wait_s = max(wait_s, VOTES_WAIT_S + self._clock.now().mono - self.since_mono)
 
-        def is_decided(_: Status) -> bool:
+        def is_decided(_: ControllerStatus) -> bool:
             unproven = {
                 m for m in unchecked if not self._passes.has_passed_since(m, self.since_mono)
             }

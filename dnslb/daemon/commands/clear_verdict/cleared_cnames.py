@@ -8,7 +8,7 @@ from dnslb.api.server_names import server_list
 from dnslb.daemon.commands.routes.cname_site_checks import Finding, list_names
 from dnslb.daemon.commands.routes.cname_sites import CnameSite, find_cname_sites, is_down
 from dnslb.daemon.commands.routes.machine_routes import MachineRoutes
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 
@@ -20,7 +20,7 @@ _RETRY_S = 1.0
 class ClearedCnames:
     """Checks the CNAMEs that lead to a cleared server through its names."""
 
-    def __init__(self, status: Watchable[Status], routes: MachineRoutes) -> None:
+    def __init__(self, status: Watchable[ControllerStatus], routes: MachineRoutes) -> None:
         self._status = status
         self._routes = routes
         self._findings: dict[CnameSite, Finding] = {}

@@ -12,7 +12,7 @@ from dnslb.daemon.commands.routes.affected_records import values_in_use
 from dnslb.daemon.stored_table import StoredTable
 from dnslb.model.state.stored_state import State
 from dnslb.model.state.table_rows import AddressOwner
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.watchable import Watchable
 from dnslb.ports import StateStore
 
@@ -65,7 +65,7 @@ class AddressOwners:
         self._table.request_save()
 
     async def run(
-        self, store: StateStore, status: Watchable[Status], may_store: Callable[[], bool]
+        self, store: StateStore, status: Watchable[ControllerStatus], may_store: Callable[[], bool]
     ) -> None:
         """Save changes and drop obsolete rows while ``may_store`` allows it, until cancelled."""
         await self._table.run(
@@ -77,7 +77,7 @@ class AddressOwners:
             get_interval_s=lambda: PRUNE_INTERVAL_S if self.last != self.configured else math.inf,
         )
 
-    def _prune(self, status: Status) -> None:
+    def _prune(self, status: ControllerStatus) -> None:
         views = status.loadbalancers.values()
         if status.has_all_names and all(lb.published is not None for lb in views):
             needed = values_in_use(status).union(self.configured)

@@ -7,7 +7,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import is_cname_target
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 
 
 class SiteCheck(NamedTuple):
@@ -30,7 +30,7 @@ class CnameSite(NamedTuple):
 
 
 def find_cname_sites(
-    status: Status, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
+    status: ControllerStatus, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
 ) -> list[CnameSite]:
     """Return the sites on these pairs of a name and an address.
 
@@ -61,7 +61,7 @@ def find_cname_sites(
     return sites
 
 
-def is_down(status: Status, name: str, address: str) -> bool:
+def is_down(status: ControllerStatus, name: str, address: str) -> bool:
     """Return whether the address is voted down in that name."""
     lb = status.loadbalancers.get(name)
     return lb is not None and address in lb.failing_since
@@ -91,7 +91,9 @@ def _with_aliases(target: str, aliases_by_target: Mapping[str, Iterable[str]]) -
         pending += sorted(aliases)
 
 
-def _checks_of(status: Status, cname: LoadBalancerView, target: str) -> Iterator[SiteCheck]:
+def _checks_of(
+    status: ControllerStatus, cname: LoadBalancerView, target: str
+) -> Iterator[SiteCheck]:
     """Yield the checks that go to the target itself; that of another host may not apply to it."""
     for view in cname.endpoints:
         monitor = view.endpoint.monitor

@@ -13,7 +13,7 @@ from dnslb.daemon.commands.routes.affected_records import values_in_use
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import is_cname_target
 from dnslb.model.names import plain_name
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 
@@ -58,7 +58,9 @@ class CnameTargets:
         rtype = rtype_of(address)
         return [name for name, t in self._targets.items() if rtype not in t.addresses_by_rtype]
 
-    async def refresh(self, status: Status, limit_s: float, age_s_max: float = 0.0) -> None:
+    async def refresh(
+        self, status: ControllerStatus, limit_s: float, age_s_max: float = 0.0
+    ) -> None:
         """Repeat the lookups that are ``age_s_max`` old, oldest first, for at most ``limit_s``."""
         # A drained target counts too, because its name may come to need it.
         overridden = (value for _, value in status.operator.by_address)
@@ -98,7 +100,7 @@ class CnameTargets:
                 target.addresses_by_rtype[rtype] = {a for a in addresses if rtype_of(a) == rtype}
 
 
-def _managed_names(status: Status) -> set[str]:
+def _managed_names(status: ControllerStatus) -> set[str]:
     """Return the names whose answers come from records that a drain follows."""
     names = [lb.name for lb in status.loadbalancers.values() if lb.published]
     names += (view.steered.name for view in status.steered.values() if view.state != "inactive")

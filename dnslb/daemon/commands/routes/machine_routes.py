@@ -13,7 +13,7 @@ from dnslb.daemon.commands.routes.cname_sites import CnameSite, find_cname_sites
 from dnslb.daemon.commands.routes.cname_targets import CnameTargets
 from dnslb.model.cname import is_cname_target
 from dnslb.model.views.removed_addresses import removed_records
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 type Routes = frozenset[tuple[str, str]]
 """Pairs of a name and an address or CNAME target."""
@@ -27,14 +27,16 @@ class MachineRoutes:
     targets: CnameTargets
     site_checks: CnameSiteChecks
 
-    def servers_of(self, status: Status, selector: str, addresses: Collection[str]) -> set[str]:
+    def servers_of(
+        self, status: ControllerStatus, selector: str, addresses: Collection[str]
+    ) -> set[str]:
         """Return the server that ``selector`` names, or else those that have ``addresses``."""
         owners = {**self.owners.last, **status.server_by_address}
         if (name := selector.removesuffix(".")) in owners.values():
             return {name}
         return {owners[address] for address in addresses if address in owners}
 
-    def ownerless(self, status: Status, names: Collection[str]) -> Routes:
+    def ownerless(self, status: ControllerStatus, names: Collection[str]) -> Routes:
         """Return the addresses that were removed from ``names``, and belong to no server now.
 
         A removed address loses its host and site, so any of them may lead to the drained machine.
@@ -43,7 +45,9 @@ class MachineRoutes:
         removed = (record for record in removed_records(status) if record.address not in owners)
         return frozenset((name, address) for name, address, _ in removed if name in names)
 
-    def known(self, status: Status, addresses: Collection[str], servers: Collection[str]) -> Routes:
+    def known(
+        self, status: ControllerStatus, addresses: Collection[str], servers: Collection[str]
+    ) -> Routes:
         """Return the other records that are known to lead to ``addresses`` or ``servers``.
 
         These are the servers' present and last owned addresses wherever they are no endpoint, and
@@ -63,11 +67,13 @@ class MachineRoutes:
                     routes.add((name, value))
         return frozenset(routes)
 
-    def cname_sites(self, status: Status, pairs: Iterable[tuple[str, str]]) -> list[CnameSite]:
+    def cname_sites(
+        self, status: ControllerStatus, pairs: Iterable[tuple[str, str]]
+    ) -> list[CnameSite]:
         """Return the sites of the CNAMEs on these names and addresses, unless those are down."""
         working = (pair for pair in pairs if not is_down(status, *pair))
         return find_cname_sites(status, working, self.targets.managed_by_target())
 
-    def _current_owners(self, status: Status) -> Mapping[str, str]:
+    def _current_owners(self, status: ControllerStatus) -> Mapping[str, str]:
         # The status may not reflect a reload yet.
         return {**status.server_by_address, **self.owners.configured}

@@ -7,7 +7,7 @@ from dnslb.api.server_names import server_of
 from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.views.ipv4_loss import only_ipv4
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 
 
 class Excuse(Enum):
@@ -46,7 +46,9 @@ def is_failing(record: Record) -> bool:
     return record.lb_view is not None and record.address in record.lb_view.failing_since
 
 
-def find_excuses(status: Status, records: Collection[Record]) -> dict[tuple[str, str], Excuse]:
+def find_excuses(
+    status: ControllerStatus, records: Collection[Record]
+) -> dict[tuple[str, str], Excuse]:
     """Return, by name and address, the cleared ``records`` that do not count against their server.
 
     Only a server that works in some name is excused: otherwise it may not have started.

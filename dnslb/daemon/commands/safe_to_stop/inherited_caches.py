@@ -11,7 +11,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 
 
 def old_ttl_expiries(instances: Iterable[ReplacedInstance]) -> dict[str, float]:
@@ -19,7 +19,9 @@ def old_ttl_expiries(instances: Iterable[ReplacedInstance]) -> dict[str, float]:
     return dict(sorted(pair for instance in instances for pair in instance.old_ttls))
 
 
-def with_withdrawals(status: Status, instances: Iterable[ReplacedInstance]) -> Status:
+def with_withdrawals(
+    status: ControllerStatus, instances: Iterable[ReplacedInstance]
+) -> ControllerStatus:
     """Return ``status`` as if an earlier leader had made the instances' recent withdrawals."""
     withdrawals = [
         withdrawal

@@ -38,7 +38,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
 from dnslb.net.concurrency import gather
 from dnslb.net.watchable import Watchable
@@ -70,7 +70,7 @@ class Obstacle(NamedTuple):
 class WaitSources:
     """The sources of a wait's facts."""
 
-    status: Watchable[Status]
+    status: Watchable[ControllerStatus]
     clock: Clock
     clock_steps: WallClockSteps
     query_name_servers: QueryNameServers
@@ -82,7 +82,7 @@ class WaitSources:
 class WaitProgress(NamedTuple):
     """The progress of a wait."""
 
-    status: Status
+    status: ControllerStatus
     records: list[Record]
     """The records that the name servers must confirm."""
     released: list[Record]
@@ -172,14 +172,14 @@ class PropagationWaiter:
         checks = self._sources.routes.site_checks
         self._cname_findings = await checks.judge_drained(sites, deadline_mono)
 
-    def cname_findings(self, status: Status) -> Findings | None:
+    def cname_findings(self, status: ControllerStatus) -> Findings | None:
         """Return what `check_cname_sites` found, or None if the sites have changed since."""
         sites = self._cname_sites(status)
         if any(site not in self._cname_findings for site in sites):
             return None
         return {site: self._cname_findings[site] for site in sites}
 
-    def _cname_sites(self, status: Status) -> list[CnameSite]:
+    def _cname_sites(self, status: ControllerStatus) -> list[CnameSite]:
         pairs = (
             (record.name, record.address)
             for record in affected_records(status, self.reply)
@@ -188,13 +188,13 @@ class PropagationWaiter:
         )
         return self._sources.routes.cname_sites(status, pairs)
 
-    def _awaits_checks(self, status: Status) -> bool:
+    def _awaits_checks(self, status: ControllerStatus) -> bool:
         """Return whether the pending checks of cleared servers can still change the result."""
         if self._command.is_confirmed or self.describe_need(status):
             return False
         return bool(self.describe_unchecked(status))
 
-    def describe_unchecked(self, status: Status) -> str:
+    def describe_unchecked(self, status: ControllerStatus) -> str:
         """Return which checks must finish before the drained server may stop; "" if none.
 
         Those of a drained address count only where it seems to be needed, as it may fail too.
@@ -215,13 +215,13 @@ class PropagationWaiter:
         servers = server_list(sorted({a for _, a in pairs}), status.server_by_address, 3)
         return f"{plural(len({name for name, _ in pairs}), 'name')} still to check on {servers}"
 
-    def describe_need(self, status: Status) -> str:
+    def describe_need(self, status: ControllerStatus) -> str:
         """Return which names need the drained server, by its latest checks; "" if none does."""
         is_awaited = self._sources.unchecked.is_awaited
         records = affected_records(status, self.reply)
         return waiting.describe_need(r for r in records if not is_awaited(r.name, r.address))
 
-    def _find_objection(self, status: Status) -> str | None:
+    def _find_objection(self, status: ControllerStatus) -> str | None:
         """Return why a server that clients no longer get must keep running, or None."""
         need = self.describe_need(status) or waiting.describe_cname_need(self._cname_findings)
         if not need or self._command.is_confirmed:
@@ -262,10 +262,10 @@ class PropagationWaiter:
         query_boot = self._next_query_boot(done_boot, records + released + steered)
         return WaitProgress(status, records, released, steered, done_boot, query_boot)
 
-    def _current_status(self) -> Status:
+    def _current_status(self) -> ControllerStatus:
         return with_withdrawals(self._sources.status.value, self._sources.get_replaced_instances())
 
-    def _follow_routes(self, status: Status) -> None:
+    def _follow_routes(self, status: ControllerStatus) -> None:
         """Extend ``reply`` to the records that lead to the drained address or machine now."""
         reply = replace(self.reply, lbs=(*self.reply.lbs, *self.skipped_names))
         finder = self._sources.routes
@@ -288,7 +288,7 @@ class PropagationWaiter:
         self.reply = self._without_single_server_names(status, reply)
 
     def _without_single_server_names(
-        self, status: Status, reply: RespondToCommand
+        self, status: ControllerStatus, reply: RespondToCommand
     ) -> RespondToCommand:
         """Move the names that a confirmed drain has left out from ``reply`` to `skipped_names`."""
         names = waiting.single_server_names(status, reply) if self._command.is_confirmed else []
@@ -313,10 +313,10 @@ class PropagationWaiter:
         self._status_done_boot = finished._status_done_boot
         return True
 
-    def unknown_ttl_notes(self, status: Status) -> list[str]:
+    def unknown_ttl_notes(self, status: ControllerStatus) -> list[str]:
         return waiting.unknown_ttl_notes(status, self._command, self.reply, self._answers)
 
-    def _done_boot(self, status: Status, records: list[Record]) -> float:
+    def _done_boot(self, status: ControllerStatus, records: list[Record]) -> float:
         """Return when all cached responses have expired; infinite if the records are not served."""
         now = self._sources.clock.now()
         self._sources.clock_steps.observe(now)
@@ -348,7 +348,9 @@ class PropagationWaiter:
         inherited = old_ttl_expiries(self._sources.get_replaced_instances())
         return waiting.CacheEvidence(self._answers, correct_time, absent_since_wall, inherited)
 
-    def _returned_until_boot(self, status: Status, records: list[Record]) -> Iterator[float]:
+    def _returned_until_boot(
+        self, status: ControllerStatus, records: list[Record]
+    ) -> Iterator[float]:
         """Yield when the name servers' last answers with a withdrawn address expire."""
         for record in records:
             answers = self._answers.get(record.key, ServedAnswers())
@@ -404,7 +406,9 @@ class PropagationWaiter:
         if previous.keys() - self._absent_since_boot.keys():
             self._status_done_boot = math.inf
 
-    def _find_blocker(self, status: Status, done_boot: float, deadline_mono: float) -> str | None:
+    def _find_blocker(
+        self, status: ControllerStatus, done_boot: float, deadline_mono: float
+    ) -> str | None:
         command = self._command
         reason = waiting.blocking_reason(status, command, self.reply)
         if reason or done_boot == math.inf or command.kind != "drain":

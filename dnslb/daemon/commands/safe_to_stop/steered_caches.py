@@ -11,18 +11,18 @@ from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.steered_facts import SteeredFacts
 from dnslb.model.steering import SteeredView
-from dnslb.model.views.status import Status
+from dnslb.model.views.status import ControllerStatus
 from dnslb.model.views.steered_pools import PoolLookup
 
 
-def _views_using(status: Status, lb_names: Iterable[str]) -> Iterator[SteeredView]:
+def _views_using(status: ControllerStatus, lb_names: Iterable[str]) -> Iterator[SteeredView]:
     pools = set(map(plain_name, lb_names))
     for view in status.steered.values():
         if view.state != "inactive" and not pools.isdisjoint(view.steered.pool_names):
             yield view
 
 
-def steered_records(status: Status, pool_records: Iterable[Record]) -> Iterator[Record]:
+def steered_records(status: ControllerStatus, pool_records: Iterable[Record]) -> Iterator[Record]:
     """Yield the records at steered names that must lose an address, because all pools do."""
     for record in pool_records:
         for view in _views_using(status, [record.name]):
@@ -37,7 +37,7 @@ def steered_records(status: Status, pool_records: Iterable[Record]) -> Iterator[
 
 
 def steered_ttl(
-    status: Status, record: Record, answers_by_key: Mapping[RRsetKey, ServedAnswers]
+    status: ControllerStatus, record: Record, answers_by_key: Mapping[RRsetKey, ServedAnswers]
 ) -> int:
     """Return for how long resolvers may cache a pool's address under a steered name; else 0."""
     ttls: list[int] = []
@@ -50,7 +50,7 @@ def steered_ttl(
     return max(ttls, default=0)
 
 
-def replaced_record_expiries(status: Status, record: Record) -> Iterator[float]:
+def replaced_record_expiries(status: ControllerStatus, record: Record) -> Iterator[float]:
     """Yield until when resolvers may have the address from records that ``steer`` has replaced."""
     for name, facts in status.steered_facts.items():
         for replaced in facts.replaced:
@@ -62,7 +62,7 @@ def replaced_record_expiries(status: Status, record: Record) -> Iterator[float]:
                 yield replaced.until_wall
 
 
-def unverified_steering_notes(status: Status, lb_names: Iterable[str]) -> Iterator[str]:
+def unverified_steering_notes(status: ControllerStatus, lb_names: Iterable[str]) -> Iterator[str]:
     """Yield a line for each steered name of these pools whose TTL may be unknown."""
     for view in _views_using(status, lb_names):
         if view.state != "verified" and not view.is_answering:

@@ -8,7 +8,7 @@ from dnslb.daemon.commands.unchecked.vote_delays import hang_detection_s, silenc
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.model.balancers.auto_checks import first_checks_per_s
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, EndpointView, LoadBalancerView
 
 AHEAD_S = 4.0
 """The seconds of checks that are requested in advance. More would delay the agents' other work."""
@@ -49,7 +49,7 @@ class Backlog:
     def add(self, lb: LoadBalancerView, since_mono: float) -> None:
         self.entries[lb.name] = Entry(since_mono, self.address in lb.failing_since)
 
-    def review(self, status: Status, now_mono: float) -> list[LoadBalancerView]:
+    def review(self, status: ControllerStatus, now_mono: float) -> list[LoadBalancerView]:
         """Drop the names that are checked or removed, and return those that have begun to fail."""
         newly_failing = []
         for name, entry in list(self.entries.items()):
@@ -103,7 +103,7 @@ class Backlog:
         views = (view for view in lb.endpoints if view.endpoint.address == self.address)
         return [view for view in views if view.verdict.state != "down"]
 
-    def take_requests(self, status: Status, now_mono: float) -> Iterator[list[Monitor]]:
+    def take_requests(self, status: ControllerStatus, now_mono: float) -> Iterator[list[Monitor]]:
         """Yield the checks to request now, name by name. A name counts as requested once yielded.
 
         Call `review` with the same status first.

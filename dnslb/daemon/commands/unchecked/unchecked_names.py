@@ -16,7 +16,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_pairs
 from dnslb.model.state.stored_state import State
 from dnslb.model.state.table_rows import UncheckedRanges
-from dnslb.model.views.status import LoadBalancerView, Status
+from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 
@@ -42,7 +42,7 @@ class UncheckedNames:
 
     def __init__(
         self,
-        status: Watchable[Status],
+        status: Watchable[ControllerStatus],
         clock: Clock,
         passes: ReportedPasses,
         request_passes: Callable[[Sequence[Monitor]], None],
@@ -117,7 +117,7 @@ class UncheckedNames:
         else:
             self._table.load(state)
 
-    def _read_rows(self, status: Status) -> None:
+    def _read_rows(self, status: ControllerStatus) -> None:
         if not (self._unread_rows and _is_complete(status)):
             return
         rows, self._unread_rows = self._unread_rows, {}
@@ -183,7 +183,7 @@ class UncheckedNames:
                 if address not in lb.failing_since:
                     self._add(lb, address, now_mono)
 
-    def _take_requests(self, status: Status, now_mono: float) -> list[Monitor]:
+    def _take_requests(self, status: ControllerStatus, now_mono: float) -> list[Monitor]:
         monitors: dict[Monitor, None] = {}
         for backlog in self._backlogs.values():
             for checks in backlog.take_requests(status, now_mono):
@@ -192,7 +192,7 @@ class UncheckedNames:
                     return list(monitors)
         return list(monitors)
 
-    def _save_if_due(self, status: Status, now_mono: float) -> None:
+    def _save_if_due(self, status: ControllerStatus, now_mono: float) -> None:
         """Save at once if names were added or an address is done, and otherwise now and then."""
         added = {address: backlog.added_wall for address, backlog in self._backlogs.items()}
         saved = {address: row.added_wall for address, row in self._table.rows.items()}
@@ -208,11 +208,13 @@ class UncheckedNames:
         )
 
 
-def _is_complete(status: Status) -> bool:
+def _is_complete(status: ControllerStatus) -> bool:
     """Return whether a name or address that the status lacks has really been removed."""
     return status.is_state_loaded and status.has_all_names
 
 
-def _names_by_address(status: Status, addresses: Collection[str]) -> Mapping[str, list[str]]:
+def _names_by_address(
+    status: ControllerStatus, addresses: Collection[str]
+) -> Mapping[str, list[str]]:
     lbs = status.loadbalancers.values()
     return group_pairs((a, lb.name) for lb in lbs for a in lb.addresses if a in addresses)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from dnslb.model.balancers.auto_checks import detection_result, is_https_enough, is_website_check
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.votes.health import UNKNOWN, UP
 from dnslb.sources.prober.scheduling.probe import Probe
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET
@@ -84,7 +84,7 @@ class _Detection(NamedTuple):
         """Whether the results so far leave https as the only choice."""
         results = []
         for probe in self.https_probes:
-            endpoint = Endpoint(probe.monitor, probe.monitor.host)
+            endpoint = EndpointSpec(probe.monitor, probe.monitor.host)
             if probe.vote.value == UP:
                 results.append(detection_result(endpoint, None))
             elif probe.vote.reason not in (None, NOT_CHECKED_YET):

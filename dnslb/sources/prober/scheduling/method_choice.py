@@ -7,7 +7,7 @@ response behind an accepted redirect does. Their trials share one limit on refus
 from http import HTTPStatus
 
 from dnslb.model.balancers.auto_checks import detection_result, is_application_failure
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UNKNOWN
 from dnslb.sources.prober.limiter_rules import BAN_STATUSES
@@ -200,7 +200,7 @@ def _fails_for_clients(probe: Probe) -> bool:
         return False
     if probe.options.is_failing:
         return True
-    result = detection_result(Endpoint(probe.monitor, probe.monitor.host), probe.vote.reason)
+    result = detection_result(EndpointSpec(probe.monitor, probe.monitor.host), probe.vote.reason)
     return probe.vote.value == DOWN and result.fails_for_clients
 
 

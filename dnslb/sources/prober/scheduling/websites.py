@@ -32,7 +32,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S, is_own_status
 from dnslb.sources.prober.result import REFUSED, CheckResult, failed, inconclusive
 from dnslb.sources.prober.scheduling.request_budget import RequestBudget, jitter
-from dnslb.sources.prober.scheduling.vote import Vote
+from dnslb.sources.prober.scheduling.vote import MonitorVote
 
 _NEVER_WORKED = -1
 """The usual status of a website that has only failed, after accepting the connection."""
@@ -106,7 +106,7 @@ class Website:
         return any(website._usual_status == status for website in websites)
 
     def is_rejection(
-        self, vote: Vote, result: CheckResult, now: float, *, is_hurried: bool
+        self, vote: MonitorVote, result: CheckResult, now: float, *, is_hurried: bool
     ) -> bool:
         """Return whether a limiter may have given ``result``.
 
@@ -185,7 +185,11 @@ class Website:
         return min(now + delay_s, self._patience_ends_at)
 
     def conclude(
-        self, vote: Vote, result: CheckResult, works_elsewhere: Callable[[], bool], now: float
+        self,
+        vote: MonitorVote,
+        result: CheckResult,
+        works_elsewhere: Callable[[], bool],
+        now: float,
     ) -> CheckResult:
         """Return the result that stands for a rejection which has outlasted the patience.
 

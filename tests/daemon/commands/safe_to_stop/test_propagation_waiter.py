@@ -27,7 +27,7 @@ from dnslb.model.state.released_addresses import ReleasedAddress
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import State
 from dnslb.model.steering import Pool, SteeredName, SteeredView
-from dnslb.model.views.status import ReleasedRRset, Status
+from dnslb.model.views.status import ControllerStatus, ReleasedRRset
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
@@ -177,7 +177,7 @@ class WaitRig:
         )
 
     @property
-    def status(self) -> Status:
+    def status(self) -> ControllerStatus:
         return self._operations.status.value
 
     def update_status(self, **fields: Any) -> None:

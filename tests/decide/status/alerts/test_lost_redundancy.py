@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.config.config import Config
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, healthy_sim, settings_of
@@ -78,7 +78,7 @@ def test_enough_replaces_the_default():
 
 def test_replicas_that_fail_a_role_check_raise_no_warning():
     checks = [Monitor("tcp", host, 6379, service="redis", role="primary") for host in (A, B, C)]
-    lb = make_balancer(NAME, *(Endpoint(check, check.host) for check in checks))
+    lb = make_balancer(NAME, *(EndpointSpec(check, check.host) for check in checks))
     assert severity_after(healthy_sim(settings(replace(lb, role="primary"))), A, B) == "info"
 
 

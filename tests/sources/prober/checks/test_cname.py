@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec, cname_endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns import resolver as resolver_module
@@ -42,7 +42,7 @@ DOWN_RESULT, UNCHECKED_RESULT = failed("refused"), inconclusive("no route")
 
 def make_cname_monitor(target: str, port: int = 80, host: str = "", name: str = WWW) -> Monitor:
     monitor = Monitor("http", host or target, port)
-    return cname_endpoint(name, Endpoint(monitor, target), target).monitor
+    return cname_endpoint(name, EndpointSpec(monitor, target), target).monitor
 
 
 async def record_request_and_respond_ok(requests: list[bytes], stream: trio.SocketStream) -> None:

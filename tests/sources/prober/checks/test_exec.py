@@ -9,7 +9,7 @@ import trio
 
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -138,9 +138,9 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
         "exec://192.0.2.1:25/usr/lib/check_x -H {host} -p {port} --url=/a",
         "exec://[2001:db8::1]/usr/lib/check_x -H {host}",
     ):
-        endpoint = Endpoint(monitor(url), "192.0.2.9")
+        endpoint = EndpointSpec(monitor(url), "192.0.2.9")
         assert endpoint.monitor.secret_url == url
-        assert Endpoint.from_id(endpoint.id).id == endpoint.id
+        assert EndpointSpec.from_id(endpoint.id).id == endpoint.id
         assert endpoint.matches_selector(normalize_selector(url))
     assert monitor(url).argv == ("/usr/lib/check_x", "-H", "2001:db8::1")
 

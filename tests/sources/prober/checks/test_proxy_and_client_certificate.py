@@ -19,7 +19,7 @@ from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -269,7 +269,7 @@ async def test_dnslb_check_warns_before_the_client_certificate_expires(
     not_after = datetime.now(UTC) + timedelta(days_to_expiry)
     cert_paths = issue_client_cert(nginx_site.ca, tmp_path, not_after=not_after)
     monitor = nginx_site.monitor("https", "mutual", "/", certificate=cert_paths)
-    lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
+    lb = LoadBalancer("www.example.org", (EndpointSpec(monitor, monitor.host),))
     notices = (await check_endpoints_once([lb])).notices
     text = f"{cert_paths[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
     assert [text in notice.sentence for notice in notices] == [True] * warning_count

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dnslb.cli.check import endpoints as endpoint_trial
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
@@ -43,7 +43,7 @@ async def test_prober_runs_the_registered_check(checked_monitors: list[Monitor])
 async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
     async with endpoints.run_endpoint(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
-        lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
+        lb = LoadBalancer("ns.example.org", (EndpointSpec(monitor, monitor.host),))
         summary = await endpoint_trial.check_endpoints_once([lb])
     assert [failure.sentence for failure in summary.failures] == [FAILED_RESULT.message]
     assert checked_monitors == [monitor]

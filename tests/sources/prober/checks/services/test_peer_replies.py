@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.agent_memory import AgentMemory
@@ -32,7 +32,7 @@ NO_RECORDS = "the query for a.example returned no records"
 
 
 def balancer_of(*monitors: Monitor) -> LoadBalancer:
-    return LoadBalancer(NAME, tuple(Endpoint(monitor, monitor.host) for monitor in monitors))
+    return LoadBalancer(NAME, tuple(EndpointSpec(monitor, monitor.host) for monitor in monitors))
 
 
 def smtp_monitor(host: str, port: int) -> Monitor:

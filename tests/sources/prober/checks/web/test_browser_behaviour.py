@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -79,8 +79,8 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
     shop_monitor = Monitor("tcp", "127.0.0.1", nginx_port)
     monitors = MonitorList.of(
         [
-            LoadBalancer("example.org", (Endpoint(apex_monitor, "192.0.2.1"),)),
-            LoadBalancer("shop.example.org", (Endpoint(shop_monitor, address),)),
+            LoadBalancer("example.org", (EndpointSpec(apex_monitor, "192.0.2.1"),)),
+            LoadBalancer("shop.example.org", (EndpointSpec(shop_monitor, address),)),
         ]
     )
     assert (

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, Method
 from dnslb.model.checks.monitor import Monitor
@@ -298,10 +298,11 @@ def test_monitor_list_records_published_names_and_addresses() -> None:
         [
             LoadBalancer(
                 "a.example",
-                (Endpoint(web_monitor, "192.0.2.1"), Endpoint(mail_monitor, "10.0.0.1")),
+                (EndpointSpec(web_monitor, "192.0.2.1"), EndpointSpec(mail_monitor, "10.0.0.1")),
             ),
             LoadBalancer(
-                "b.example", (Endpoint(web_monitor, "192.0.2.1"), Endpoint(web_monitor, "10.0.0.1"))
+                "b.example",
+                (EndpointSpec(web_monitor, "192.0.2.1"), EndpointSpec(web_monitor, "10.0.0.1")),
             ),
         ]
     )

@@ -14,7 +14,7 @@ from dnslb.model.balancers.auto_checks import (
     detection_result,
     failed_hosts,
 )
-from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.diagnosis import http_diagnosis
@@ -52,7 +52,9 @@ async def check(responses_by_host: Mapping[str, int | str], host: str = APEX) ->
 
 
 def detection(result: CheckResult, address: str = "192.0.2.1") -> DetectionResult:
-    return detection_result(Endpoint(replace(website(80), host=address), address), result.failure)
+    return detection_result(
+        EndpointSpec(replace(website(80), host=address), address), result.failure
+    )
 
 
 @pytest.mark.parametrize(("host", "other_host"), [(APEX, WWW), (WWW, APEX)])

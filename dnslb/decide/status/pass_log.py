@@ -36,7 +36,7 @@ Long stalls are always logged.
 """
 
 
-class EventLog:
+class PassLog:
     """Buffers event log entries until the end of a pass, and counts events since startup."""
 
     def __init__(self) -> None:
