@@ -1,9 +1,8 @@
 """The text that digests and ids are computed from.
 
-Members of different releases compare these digests, and stored state contains them, so the text is
-a data format: it must not change for a configuration that a release accepts. It looks like
-``repr()`` because releases up to 0.3.0 hashed that, but the names in it are literals, which stay as
-they are when a class or field is renamed.
+Stored state contains these digests, so the text is a data format: it must not change for a
+configuration that a release accepts. It looks like ``repr()`` because releases up to 0.3.0 hashed
+that, but the names in it are literals, which stay as they are when a class or field is renamed.
 
 A class takes part by defining ``fingerprint()`` with `fingerprint_fields`. A new field goes last,
 and only if it differs from its default, so that configurations without it keep their digests.

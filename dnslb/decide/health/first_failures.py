@@ -1,7 +1,7 @@
 """Tracks when the agents first saw each monitor fail, to measure failover times.
 
-An agent reports its first failed check as a message while its vote is still up. Agents of older
-releases report only the vote "down". No decision depends on these times.
+An agent reports its first failed check as a message while its vote is still up. The Go agents
+report only the vote "down". No decision depends on these times.
 """
 
 from collections.abc import Iterable
