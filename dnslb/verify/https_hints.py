@@ -6,6 +6,7 @@ name. dnslb only manages A and AAAA records, so the operator has to fix the hint
 
 import ipaddress
 from collections.abc import Iterator
+from itertools import batched
 
 import trio
 
@@ -123,5 +124,6 @@ def hinted_ips(rdata: bytes) -> Iterator[str]:
         value = rdata[offset + 4 : offset + 4 + size]
         offset = offset + 4 + size
         if (address_size := _HINT_ADDRESS_BYTES.get(param_key)) is not None:
-            for start in range(0, len(value) - address_size + 1, address_size):
-                yield str(ipaddress.ip_address(value[start : start + address_size]))
+            for octets in batched(value, address_size, strict=False):
+                if len(octets) == address_size:
+                    yield str(ipaddress.ip_address(bytes(octets)))

@@ -5,6 +5,7 @@ failing server. One that fails does not stop the others, which would leave them 
 """
 
 import threading
+from itertools import batched
 
 from dnslbctl.client import Failed, Unfinished
 from dnslbctl.command.command_request import send_command, show_reply
@@ -31,8 +32,7 @@ def clear_and_wait(session: CommandSession, subjects: list[str]) -> None:
             sentences[subject] = reply["sentences"]
 
     batch_size = REMOTE_REQUESTS_MAX if session.command_client().host else LOCAL_REQUESTS_MAX
-    for start in range(0, len(subjects), batch_size):
-        batch = subjects[start : start + batch_size]
+    for batch in batched(subjects, batch_size, strict=False):
         # Daemon threads let Ctrl-C end the program at once.
         threads = [threading.Thread(target=clear, args=(s,), daemon=True) for s in batch]
         for thread in threads:

@@ -1,6 +1,7 @@
 """Selects held withdrawals, and describes what deciding on many held changes does. No I/O."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import batched
 
 from dnslb.api.approval_advice import IDS_PER_COMMAND_MAX
 from dnslb.api.server_names import (
@@ -36,8 +37,7 @@ def allows_bulk_approval(change: messages.Change) -> bool:
 
 def id_batches(ids: Sequence[str]) -> list[list[str]]:
     """Split ids into as many requests as the control API needs."""
-    size = IDS_PER_COMMAND_MAX
-    return [list(ids[start : start + size]) for start in range(0, len(ids), size)]
+    return [list(batch) for batch in batched(ids, IDS_PER_COMMAND_MAX, strict=False)]
 
 
 def describe_effects(

@@ -9,6 +9,7 @@ import random
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
+from itertools import batched
 from typing import NamedTuple
 
 import dns.rcode
@@ -309,9 +310,9 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
 async def _format_addresses(rdatas: list[bytes]) -> list[str]:
     """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
     addresses: list[str] = []
-    for start in range(0, len(rdatas), RECORDS_PER_SLICE):
+    for batch in batched(rdatas, RECORDS_PER_SLICE, strict=False):
         await wait_for_parse_turn(len(rdatas))
-        for ip in map(ipaddress.ip_address, rdatas[start : start + RECORDS_PER_SLICE]):
+        for ip in map(ipaddress.ip_address, batch):
             if _is_unusable(ip):
                 raise LookupFailed(f"resolves to the unroutable address {ip}")
             addresses.append(str(ip))

@@ -5,6 +5,7 @@ CNAME returns only the CNAME, and the response for an unused name may come from 
 """
 
 from collections.abc import Collection, Iterator
+from itertools import batched
 
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.bind.reader import NAMES_PER_BATCH, ObservedRecords, PrimaryZoneReader
@@ -31,8 +32,7 @@ async def find_cname_conflicts(
         else:
             unchecked_names.append(name)
     rtypes_by_name: dict[str, set[str]] = {}
-    for start in range(0, len(unchecked_names), NAMES_PER_BATCH):
-        batch = unchecked_names[start : start + NAMES_PER_BATCH]
+    for batch in batched(unchecked_names, NAMES_PER_BATCH, strict=False):
         prereqs = [prereq for name in batch for prereq in _cname_only_prerequisites(name, rrsets)]
         failures = await reader.failed_prerequisites(zone, prereqs)
         if failures is None:

@@ -7,7 +7,9 @@ ownership marker that it has just written.
 """
 
 import logging
+from collections.abc import Sequence
 from functools import partial
+from itertools import batched
 from typing import NamedTuple
 
 import trio
@@ -98,9 +100,9 @@ class ZoneSigningMonitor:
             zones = [zone for zone in managed_zones if zone in self._pending_markers]
             previously_unserved = set(self._unserved_zones)
             try:
-                for start in range(0, len(zones), PIPELINE_MAX):
+                for batch in batched(zones, PIPELINE_MAX, strict=False):
                     if not self._client.has_waiting_updates:
-                        await self._check_markers_served(zones[start : start + PIPELINE_MAX])
+                        await self._check_markers_served(batch)
             except ProviderError as error:
                 # Only log the error: the SOA poller already alerts on an unresponsive server.
                 log.debug(
@@ -108,7 +110,7 @@ class ZoneSigningMonitor:
                 )
             listener.report_changed(previously_unserved ^ self._unserved_zones)
 
-    async def _check_markers_served(self, zones: list[str]) -> None:
+    async def _check_markers_served(self, zones: Sequence[str]) -> None:
         expected_markers = [self._pending_markers.get(zone) for zone in zones]
         queries = [partial(encode_query, marker_name(zone), "TXT") for zone in zones]
         responses = await self._client.query_all(queries)

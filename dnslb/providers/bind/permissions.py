@@ -7,6 +7,7 @@ first; a permission that is missing for only some names then goes unnoticed.
 """
 
 from collections.abc import Callable, Sequence
+from itertools import batched
 
 import dns.rcode
 
@@ -57,7 +58,7 @@ async def find_denied_rrsets(
     server gives no usable response. Returns None if ``must_stop`` ends the search for the denied
     keys.
     """
-    batches = [keys[start : start + RRSETS_MAX] for start in range(0, len(keys), RRSETS_MAX)]
+    batches = list(batched(keys, RRSETS_MAX, strict=False))
     denied_batches = [batch for batch in batches if await _is_denied(client, zone, batch)]
     if not denied_batches:
         return {}
@@ -139,8 +140,8 @@ async def check_permission(
         except ProviderRefusal:  # Address updates are refused too, not only the marker.
             raise await _probe_marker(client, zone, []) or error from None
         raise await _diagnose_missing_grant(client, zone, marker_name(zone), error) or error
-    for start in range(0, len(names), PROBE_NAMES_MAX):
-        await _check_names_writable(client, zone, names[start : start + PROBE_NAMES_MAX])
+    for batch in batched(names, PROBE_NAMES_MAX, strict=False):
+        await _check_names_writable(client, zone, batch)
 
 
 async def _diagnose_missing_grant(

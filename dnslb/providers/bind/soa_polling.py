@@ -5,7 +5,7 @@ The responses are only hints and their signatures are not checked: at worst, a z
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import batched, islice
 from typing import NamedTuple
 
 import dns.rcode
@@ -292,8 +292,7 @@ class SoaPoller:
         polled_keys = {(poll.zone, poll.name) for poll in polls}
         extra_polls = islice(self._extra_polls, min(extra_poll_budget, name_count))
         polls += [poll for poll in extra_polls if (poll.zone, poll.name) not in polled_keys]
-        for start in range(0, len(polls), PIPELINE_MAX):
-            batch = polls[start : start + PIPELINE_MAX]
+        for batch in batched(polls, PIPELINE_MAX, strict=False):
             await self._yield_to_updates()
             if changed_zones := await self._poll_changed_zones(batch):
                 listener.report_changed(changed_zones)

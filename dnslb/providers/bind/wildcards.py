@@ -9,6 +9,7 @@ update, as for a frozen zone, `PrimaryZoneReader.find_wildcard_matches` decides 
 
 from collections.abc import Collection, Sequence
 from functools import partial
+from itertools import batched
 
 import dns.rcode
 import dns.rdatatype
@@ -76,8 +77,7 @@ class WildcardFinder:
     async def _query_types(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
         """Query each (name, type), and return the types that each response has at the name."""
         rtype_sets: list[set[str]] = []
-        for start in range(0, len(questions), PIPELINE_MAX):
-            batch = questions[start : start + PIPELINE_MAX]
+        for batch in batched(questions, PIPELINE_MAX, strict=False):
             queries = [partial(encode_query, *pair) for pair in batch]
             responses = await self._client.query_all(queries)
             for (name, queried_rtype), response in zip(batch, responses, strict=True):
