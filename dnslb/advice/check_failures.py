@@ -96,13 +96,19 @@ def describe_untrusted(
 
 HTTPS_ADVICE = "serve HTTPS with a valid certificate on every server"
 CA_ADVICE = 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
-UNTRUSTED_ADVICE = f"install a valid certificate for this name on the servers, or {CA_ADVICE}"
+_UNTRUSTED_ADVICE = f"install a valid certificate for this name on the servers, or {CA_ADVICE}"
+_HTTP_ONLY_ADVICE = "if clients use only HTTP, write the endpoints as http://ADDRESS/"
 _CERTIFICATE_ADVICE = {
     "certificate-name": "install a certificate for this name on the servers, or set server-name to "
     "a name in their certificate",
     "certificate-expired": "renew the servers' certificate",
     "certificate": CA_ADVICE,
 }
+
+
+def untrusted_advice(*, has_http: bool) -> str:
+    """Return advice for a name that is checked unverified, and perhaps over HTTP too."""
+    return f"{_HTTP_ONLY_ADVICE}; otherwise {_UNTRUSTED_ADVICE}" if has_http else _UNTRUSTED_ADVICE
 
 
 def detection_failure_advice(results: Iterable[DetectionResult]) -> str:

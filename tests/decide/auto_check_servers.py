@@ -36,12 +36,18 @@ def _response_to(monitor: Monitor, responses: tuple[str, str]) -> str:
     return responses[monitor.protocol == "http" or monitor.port == 80]
 
 
+def _meets_certificate(monitor: Monitor, responses: tuple[str, str], prefix: str) -> bool:
+    """Return whether a check meets such a certificate, perhaps after a redirect."""
+    is_redirected = monitor.protocol == "http" and responses[1] == REDIRECT_MESSAGE
+    return (monitor.protocol == "https" or is_redirected) and responses[0].startswith(prefix)
+
+
 def _notice_of_pass(monitor: Monitor, responses: tuple[str, str]) -> Reason | None:
     response = _response_to(monitor, responses)
     code = response.rpartition(" ")[2]
     status = int(code) if code.isdigit() else 200
     reason = Reason("other", status=status)
-    if monitor.protocol == "https" and response.startswith(UNTRUSTED):
+    if _meets_certificate(monitor, responses, UNTRUSTED):
         reason = Reason("untrusted", "the certificate was rejected: it is self-signed", status)
     elif monitor.protocol == "https" and response.startswith(OTHER_NAME):
         reason = Reason("untrusted-name", status=status)
@@ -61,7 +67,7 @@ def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
         and monitor.unverified != "any"
     ):
         return "certificate: it is for another host name"
-    if monitor.protocol == "https" and response.startswith(UNTRUSTED) and not monitor.unverified:
+    if _meets_certificate(monitor, responses, UNTRUSTED) and not monitor.unverified:
         return "certificate: it is self-signed and not trusted"
     response = response.removeprefix(UNTRUSTED).removeprefix(OTHER_NAME)
     if response == REDIRECT_MESSAGE:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from dnslb.advice.check_failures import UNTRUSTED_ADVICE, describe_untrusted
+from dnslb.advice.check_failures import describe_untrusted, untrusted_advice
 from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     DetectionResult,
@@ -65,14 +65,15 @@ class UnverifiedWebsites:
                 detection_result(s, self._results[s.monitor].failure) for s in stand_ins.values()
             )
             chosen = self._stored_checks.get(lb.name) or detect_check(detections)
-            if not stand_ins or (chosen is not None and chosen.protocol != "https"):
+            if not stand_ins or (chosen is not None and "https" not in chosen.protocols):
                 continue
             notices = [
                 (check.address, Reason("untrusted", self._results[check.monitor].message))
                 for check in stand_ins
             ]
             text = describe_untrusted(lb.name, notices, lb.server_by_address)
-            warnings[lb.name] = f"{text}; {UNTRUSTED_ADVICE}"
+            advice = untrusted_advice(has_http=chosen is not None and chosen.adds_https)
+            warnings[lb.name] = f"{text}; {advice}"
             for check, stand_in in stand_ins.items():
                 self._results[check.monitor] = self._results[stand_in.monitor]
         return warnings

@@ -80,6 +80,20 @@ async def test_rejected_certificate_is_checked_unverified_with_a_warning(run, st
     assert "without verifying the certificate of 127.0.0.1, 127.0.0.2" in warning.sentence
 
 
+@pytest.mark.parametrize("stored", [None, AutoCheck("http", 80, unverified="own-name")])
+async def test_unverified_https_beside_a_page_over_http_gets_the_daemons_warning(run, stored):
+    summary = await run(PASS_RESULT, PASS_RESULT, stored, is_trusted=False)
+    assert summary.n_up == 2
+    [warning] = summary.notices
+    assert "write the endpoints as http://ADDRESS/" in warning.sentence
+
+
+@pytest.mark.parametrize(("https", "http"), [(PASS_RESULT, NOT_FOUND), (NOT_FOUND, PASS_RESULT)])
+async def test_check_with_both_protocols_fails_with_either(run, https, http):
+    stored = AutoCheck("http", 80, unverified="own-name")
+    assert (await run(https, http, stored, is_trusted=False)).n_up == 0
+
+
 async def test_verified_check_fails_on_a_rejected_certificate(run):
     assert (await run(PASS_RESULT, PASS_RESULT, HTTPS, is_trusted=False)).n_up == 0
 

@@ -115,7 +115,7 @@ def test_check_of_an_earlier_release_requires_a_page_after_a_day():
     ("responses", "check"),
     [
         (only_https(f"{UNTRUSTED}200"), HTTPS._replace(unverified="own-name")),
-        ((f"{UNTRUSTED}200", "200"), HTTPS._replace(unverified="own-name")),
+        ((f"{UNTRUSTED}200", "200"), HTTP._replace(unverified="own-name")),
         (only_https(f"{OTHER_NAME}200"), HTTPS._replace(unverified="any")),
         (only_https(f"{UNTRUSTED}404"), AutoCheck("https", 443, 404, unverified="own-name")),
         ((f"{OTHER_NAME}200", "404"), AutoCheck("https", 443, 404, unverified="any")),

@@ -23,7 +23,8 @@ def with_notice(monitor: Monitor, result: CheckResult) -> CheckResult:
     status = result.http_status
     if result.reason.is_notice:
         return CheckResult(True, result.reason._replace(status=status))
-    if monitor.unverified or _is_news(monitor, status):
+    is_verified_now = monitor.unverified and monitor.protocol == "https"
+    if is_verified_now or _is_news(monitor, status):
         return CheckResult(True, Reason("response", status=status))
     return result
 
