@@ -330,7 +330,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.daemon.listeners.local.open_unix_listener": simulation.open_unix_listener,
         "dnslb.discovery.kubernetes.watch.ApiSession": lambda _: simulation.kubernetes,
         "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER_ADDRESS,)),
-        "dnslb.net.tls._load_system_certs": lambda context: None,
+        "dnslb.net.trust._load_system_cas": lambda context: None,
         "dnslb.net.dns.resolver.read_hosts": lambda name: (),
         "dnslb.net.local_address.socket": mock.Mock(socket=mock.Mock(side_effect=OSError)),
         "dnslb.providers.exec.command.capture_command": simulation.run_dns_command,

@@ -180,35 +180,6 @@ def test_client_context_without_files_still_verifies_server() -> None:
     assert context.check_hostname
 
 
-def trusted_ca_count() -> int:
-    return client_context(TlsFiles()).cert_store_stats()["x509_ca"]
-
-
-def test_default_trust_store_honours_curl_environment_variables(
-    server_tls_files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("SSL_CERT_FILE", str(server_tls_files.ca))
-    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
-    assert trusted_ca_count() == 1
-    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
-    assert trusted_ca_count() == 0
-    monkeypatch.setenv("CURL_CA_BUNDLE", str(server_tls_files.ca))
-    assert trusted_ca_count() == 1
-
-
-@pytest.mark.slow
-def test_empty_default_trust_store_falls_back_to_system_bundle(
-    server_tls_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE"):
-        monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
-    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ())
-    initial_ca_count = trusted_ca_count()
-    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ("/none", str(server_tls_files.ca)))
-    assert trusted_ca_count() == initial_ca_count + 1
-
-
 # ------------------------------------------------------------------------------ files at fault
 
 

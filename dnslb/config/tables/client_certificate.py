@@ -1,11 +1,11 @@
 """Validates the client certificate that https and tls checks present."""
 
 from pathlib import Path
-lazy import ssl
 
 from dnslb.config.syntax.value_parsing import read_configured_file
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import ClientCertificate
+lazy from dnslb.net.trust import Trust, new_client_context
 
 PEM_BYTES_MAX = 1_000_000
 
@@ -33,7 +33,7 @@ def _verify_key_pair(cert: Path, key_path: Path) -> None:
         raise InvalidValue(f"the key {str(key_path)!r} is encrypted; store it without a passphrase")
 
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key_path, refuse_to_prompt)
+        new_client_context(Trust.OWN_CAS).load_cert_chain(cert, key_path, refuse_to_prompt)
     except OSError as error:
         reason = getattr(error, "reason", None)
         if reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):

@@ -18,6 +18,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.http_options import SourcedValue, secret_header_texts
 from dnslb.net.pem_diagnosis import describe_broken_block
+lazy from dnslb.net.trust import Trust, new_client_context
 
 CA_BYTES_MAX = 256 * 1024
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
@@ -127,7 +128,7 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
     if not pem:
         raise InvalidValue(f"{str(path)!r} contains no PEM certificate")
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
+        new_client_context(Trust.OWN_CAS).load_verify_locations(cadata=pem)
     except ssl.SSLError as error:
         raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
     warning = describe_broken_block(content, allow_inline_begin=True)

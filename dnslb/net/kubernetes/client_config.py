@@ -15,14 +15,15 @@ import urllib3
 from kubernetes.client import Configuration
 from kubernetes.client.rest import RESTClientObject
 from kubernetes.config import ConfigException, exec_provider, incluster_config, kube_config
-from urllib3.util.ssl_ import create_urllib3_context, resolve_cert_reqs
+from urllib3.util import resolve_cert_reqs
 
 from dnslb.errors import ConfigError
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.kubernetes.credential_plugin import SUBPROCESS_MODULE_WITH_TIMEOUT
 from dnslb.net.kubernetes.kubeconfig_file import read_kubeconfig, read_token_file, select_context
+from dnslb.net.library_tls import configure_urllib3
 from dnslb.net.system.replaced_files import FileSignature, file_signatures
-from dnslb.net.tls import trust_as_curl_does
+from dnslb.net.trust import Trust, new_client_context
 
 _ENTRY_NAME = "selected"
 """Replaces the names in a kubeconfig, which the package would quote in its errors."""
@@ -60,6 +61,7 @@ class ClientConfig:
         # A URL without a scheme means http, as in urllib3.
         url = self.server_url if "://" in self.server_url else f"http://{self.server_url}"
         configuration.proxy = configuration.proxy or proxy_for(url)
+        configure_urllib3()  # for an HTTPS proxy
         pool: urllib3.PoolManager = RESTClientObject(configuration).pool_manager
         if url.startswith("https"):
             _load_tls_files(pool.connection_pool_kw, configuration.proxy or "")
@@ -148,16 +150,17 @@ def _load_tls_files(pool_options: dict[str, Any], proxy: str) -> None:
     def refuse_to_prompt() -> str:
         raise ConfigError("its client key is encrypted; store it without a passphrase")
 
-    context = create_urllib3_context(cert_reqs=resolve_cert_reqs(pool_options["cert_reqs"]))
-    trust_as_curl_does(context)
     ca_file = pool_options.pop("ca_certs")
     cert_file = pool_options.pop("cert_file")
     key_file = pool_options.pop("key_file")
+    if resolve_cert_reqs(pool_options["cert_reqs"]) == ssl.CERT_NONE:
+        context = new_client_context(Trust.ANY_SERVER)
+    else:
+        context = new_client_context(Trust.OWN_CAS if ca_file else Trust.SYSTEM)
+    context.hostname_checks_common_name = False  # as in kubectl
     try:
         if ca_file:
             context.load_verify_locations(ca_file)
-        else:
-            context.load_default_certs()
     except ssl.SSLError:
         raise ConfigError("its CA certificate is not valid PEM") from None
     try:
@@ -166,7 +169,7 @@ def _load_tls_files(pool_options: dict[str, Any], proxy: str) -> None:
     except ssl.SSLError:
         raise ConfigError("its client certificate and key are invalid, or do not match") from None
     pool_options["ssl_context"] = context
-    if ca_file and proxy.startswith("https"):  # urllib3 builds another context for the proxy.
+    if ca_file and proxy.startswith("https"):  # The proxy gets another context.
         pool_options["ca_cert_data"] = b"".join(context.get_ca_certs(binary_form=True))
 
 

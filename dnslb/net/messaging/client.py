@@ -14,13 +14,14 @@ from dnslb.net.http.proxy import PROXY_VARIABLES
 from dnslb.net.messaging.protocol import Failure, Message
 from dnslb.net.messaging.services import MAIL, known_service
 from dnslb.net.system.subprocesses import safe_environment
+from dnslb.net.trust import TRUST_VARIABLES
 
 WORKER_TIMEOUT_S = 30.0
 MAIL_WORKER_TIMEOUT_S = 300.0
 """Each address gets its own mail, and a server may be slow to confirm each."""
 # -P keeps the working directory out of the import path.
 _WORKER_ARGV = (sys.executable, "-P", "-m", "dnslb.net.messaging.worker")
-_INHERITED_VARIABLES = (*PROXY_VARIABLES, "SSL_CERT_FILE", "SSL_CERT_DIR", "PYTHONPATH")
+_INHERITED_VARIABLES = (*PROXY_VARIABLES, *TRUST_VARIABLES, "PYTHONPATH")
 
 
 class WorkerError(LocalError):

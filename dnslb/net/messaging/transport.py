@@ -1,6 +1,5 @@
-"""Adjusts Apprise's HTTP requests, such as their proxies and trusted CAs. Runs in the worker."""
+"""Adjusts Apprise's HTTP requests, such as their proxies. Runs in the worker."""
 
-import ssl
 from collections.abc import Callable
 from typing import Any
 
@@ -17,8 +16,6 @@ _DISCORD_WEBHOOKS = "https://discord.com/api/webhooks/"
 def configure_requests(on_response: Callable[[Response], None]) -> None:
     """Wrap every HTTP request of this process, because the plugins accept no session."""
     send = HTTPAdapter.send
-    cert_verify = HTTPAdapter.cert_verify
-    ca_paths = ssl.get_default_verify_paths()
 
     def send_with_settings(
         adapter: HTTPAdapter, request: PreparedRequest, **options: Any
@@ -35,11 +32,4 @@ def configure_requests(on_response: Callable[[Response], None]) -> None:
         on_response(response)
         return response
 
-    def use_system_cas(adapter: HTTPAdapter, pool: Any, url: str, verify: Any, cert: Any) -> None:
-        cert_verify(adapter, pool, url, verify, cert)
-        if verify is True and (ca_paths.cafile or ca_paths.capath):
-            pool.ca_certs = ca_paths.cafile
-            pool.ca_cert_dir = ca_paths.capath
-
-    HTTPAdapter.cert_verify = use_system_cas  # type: ignore[method-assign, assignment]
     HTTPAdapter.send = send_with_settings  # type: ignore[method-assign, assignment]

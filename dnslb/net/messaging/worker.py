@@ -12,6 +12,7 @@ from pathlib import Path
 
 from apprise import Apprise, NotifyFormat, NotifyType
 
+from dnslb.net.library_tls import configure_standard_library, configure_urllib3
 from dnslb.net.messaging.failures import Evidence, without_secrets
 from dnslb.net.messaging.phones import add_slack_fallback, priority_defaults
 from dnslb.net.messaging.plain_text import render, truncate
@@ -43,6 +44,8 @@ def main() -> None:
     logger.addHandler(evidence)
     configure_requests(evidence.record_response)
     configure_smtp()
+    configure_urllib3()
+    configure_standard_library()
     if message is None:
         sys.addaudithook(_forbid_network)
     # If memory runs out, the kernel should end this process and not the daemon.

@@ -21,6 +21,7 @@ lazy from botocore.session import Session
 from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.providers.common.http_api import Authorization
 from dnslb.providers.route53.signing_region import signing_region
+lazy from dnslb.net.library_tls import configure_urllib3
 
 log = logging.getLogger(__name__)
 
@@ -211,6 +212,7 @@ class AwsSigner:
         return credentials
 
     def _create_session(self) -> Any:
+        configure_urllib3()  # botocore may request credentials over HTTPS.
         session = Session(profile=self._profile)
         if self._file is not None:
             session.set_config_variable("credentials_file", str(self._file))

@@ -9,6 +9,7 @@ from dnslb.daemon.notify.delivery import Sender
 from dnslb.incidents.notification import Notification
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.net.messaging.client import send_message
+from tests.doubles.openssl_ca import OpensslAuthority
 from tests.doubles.pki import Authority
 from tests.net.messaging.messages import FIRST_LINE, PAGE, stripped_lines
 from tests.system.servers.mail_server import UNUSUAL_PASSWORD, running_mail_server
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def server(tmp_path, monkeypatch):
-    authority = Authority(tmp_path / "ca")
+    authority = OpensslAuthority(tmp_path / "ca")
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
     with running_mail_server(authority) as mail_server:
         yield mail_server

@@ -6,6 +6,7 @@ import ssl
 from functools import cache
 
 from dnslb.net.tls import describe_handshake_error
+from dnslb.net.trust import Trust, new_client_context
 from dnslb.sources.prober.checks.buffered_connection import CLOSED, Connection
 from dnslb.sources.prober.result import CheckFailed, failed
 
@@ -19,9 +20,7 @@ class TlsRefused(CheckFailed):
 @cache
 def _context() -> ssl.SSLContext:
     """Return a context that accepts any certificate, version and cipher, and offers no ALPN."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
+    context = new_client_context(Trust.ANY_SERVER)
     context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     context.set_ciphers("DEFAULT:@SECLEVEL=0")
     context.options |= ssl.OP_LEGACY_SERVER_CONNECT  # Accept a server without RFC 5746.

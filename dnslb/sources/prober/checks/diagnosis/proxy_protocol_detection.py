@@ -9,6 +9,7 @@ import trio
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import offer_curls_ciphers
+from dnslb.net.trust import Trust, new_client_context
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.proxy_header import V2_LOCAL_HEADER
 from dnslb.sources.prober.checks.web import http
@@ -49,7 +50,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
 
 def _build_client_hello(server_name: str) -> bytes:
     output_bio = ssl.MemoryBIO()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_client_context(Trust.OWN_CAS)
     offer_curls_ciphers(context)
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), output_bio, server_hostname=server_name).do_handshake()

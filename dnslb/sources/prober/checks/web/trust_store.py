@@ -13,13 +13,8 @@ from dnslb.errors import ConfigError
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, ClientCertificate
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.net.clock import wall_s
-from dnslb.net.tls import (
-    ReloadingContext,
-    TlsFiles,
-    client_context,
-    offer_curls_ciphers,
-    trusts_any_ca,
-)
+from dnslb.net.tls import ReloadingContext, TlsFiles, client_context, offer_curls_ciphers
+from dnslb.net.trust import trusts_any_ca
 from dnslb.sources.prober.checks.web.client_identity import ClientIdentity
 from dnslb.sources.prober.checks.web.verified_chain import verified_periods
 from dnslb.sources.prober.result import CheckFailed, CheckResult, inconclusive
