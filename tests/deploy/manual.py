@@ -8,6 +8,13 @@ from pathlib import Path
 from tests.repository import ROOT
 
 
+def run_without_warnings(*command: str | Path, cwd: Path | None = None) -> str:
+    """Return the output of an installed command, which must succeed with an empty stderr."""
+    result = subprocess.run(command, cwd=cwd, env={}, capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout
+
+
 def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None:
     """Assert that every file is below ``prefix``, and that ``dnslb_command`` finds them."""
     doc_dir = prefix / "share/doc/dnslb"
@@ -18,10 +25,10 @@ def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None
     assert [name for name in relative_paths if not (doc_dir / name).exists()] == []
     for script in ("exec/hosts", "notify/mail"):
         assert os.access(doc_dir / "docs/deploy" / script, os.X_OK)
-    help_text = subprocess.check_output([*dnslb_command, "--help"], cwd=prefix, env={}, text=True)
+    help_text = run_without_warnings(*dnslb_command, "--help", cwd=prefix)
     assert help_text.endswith(f"Manual and examples: {doc_dir}/docs\n")
-    sample = subprocess.check_output([*dnslb_command, "config", "sample"], cwd=prefix, env={})
-    assert sample == (ROOT / "dnslb/config/sample.toml").read_bytes()
+    sample = run_without_warnings(*dnslb_command, "config", "sample", cwd=prefix)
+    assert sample == (ROOT / "dnslb/config/sample.toml").read_text()
 
 
 def page_anchors(text: str) -> set[str]:

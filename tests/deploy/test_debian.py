@@ -20,7 +20,7 @@ from tests.deploy.debian import (
 )
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import PYTHON_DIR, SystemdHost, read_command_blocks, wait_for
-from tests.deploy.manual import assert_manual_is_installed
+from tests.deploy.manual import assert_manual_is_installed, run_without_warnings
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.messaging_services import URL_BY_SERVICE, running_services
@@ -55,12 +55,31 @@ def deb_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_package(tmp_path_factory.mktemp("debian"))
 
 
+def unpack(deb_file: Path, directory: Path) -> Path:
+    """Unpack the package as the upgrade notes do, and return the directory of its commands."""
+    subprocess.run(["dpkg-deb", "--extract", deb_file, directory], check=True)
+    bin_dir = directory / PACKAGE_FILES_DIR / "bin"
+    (bin_dir / "python3").symlink_to(PYTHON)
+    return bin_dir
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # includes the build of the package
+def test_commands_print_no_warning_without_the_optional_directories(
+    deb_file: Path, tmp_path: Path
+) -> None:
+    bin_dir = unpack(deb_file, tmp_path)
+    python = bin_dir / "python3"
+    for name in ("dnslb", "dnslbctl"):
+        assert name in run_without_warnings(python, bin_dir / name, "--help")
+    script = "import botocore, sys; print(sys.path[-1])"
+    assert run_without_warnings(python, "-c", script).endswith("/route53\n")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(550)  # as above
 def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path) -> None:
-    subprocess.run(["dpkg-deb", "--extract", deb_file, tmp_path], check=True)
-    bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
-    (bin_dir / "python3").symlink_to(PYTHON)  # as in the upgrade notes
+    bin_dir = unpack(deb_file, tmp_path)
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
     sample_path = "dnslb/config/sample.toml"  # The README links to it.
     installed_sample = tmp_path / "usr/share/doc/dnslb" / sample_path
@@ -136,6 +155,10 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     install_command, start_command = block.script.splitlines()
     assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
     single_host.install(deb_file)
+    single_host.run("touch /usr/local/lib/dnslb/octodns_example.py")
+    commands = "dnslbctl --version; /usr/lib/dnslb/current/bin/python3 -Bc 'import octodns_example'"
+    assert single_host.run(f"({commands}) >/dev/null") == ""
+    single_host.run("rm /usr/local/lib/dnslb/octodns_example.py")
     # The name server is at another port than usual, and not one that is configured on this host.
     server_args = f"127.0.0.1:{single_host.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
     single_host.run(

@@ -14,16 +14,9 @@ import tempfile
 import tomllib
 from collections.abc import Iterable
 from pathlib import Path
-from shutil import copytree, ignore_patterns, rmtree
+from shutil import copy, copytree, ignore_patterns, rmtree
 
 RELEASES_DIR = "/usr/lib/dnslb"
-EXTRA_PATHS = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
-"""Extra import paths, for the dnslb-kubernetes package and for octoDNS providers."""
-ROUTE53_PATH = "../route53"
-"""The import path of botocore, relative to site-packages.
-
-It comes last, so that an octoDNS provider gets the complete botocore that was installed with it.
-"""
 AWS_SERVICES = ("route53", "signin", "sso", "sso-oidc", "sts")
 """Route 53, whose endpoint rules give the signing region, and the services that issue credentials.
 
@@ -64,7 +57,7 @@ def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
     (version,) = re.findall('__version__ = "(.*)"', Path("dnslb/__init__.py").read_text())
     site = main / "lib/python3/site-packages"
-    route53 = Path(os.path.normpath(site / ROUTE53_PATH))
+    route53 = site.with_name("route53")  # See dnslb_paths.py.
     requirements_by_dir: dict[Path, list[str]] = {site: [], kubernetes: []}
     requirements_by_dir[route53] = project["optional-dependencies"]["route53"]
     for requirement in project["dependencies"]:
@@ -78,7 +71,8 @@ def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
             rmtree(service)
     for package in ("dnslb", "dnslbctl"):
         copytree(package, site / package, ignore=ignore_patterns("__pycache__"))
-    (site / "more.pth").write_text("".join(f"{path}\n" for path in (*EXTRA_PATHS, ROUTE53_PATH)))
+    copy("debian/dnslb_paths.py", site)
+    (site / "dnslb_paths.start").write_text("dnslb_paths:extend\n")
 
     (main / "bin").mkdir()
     (main / "bin/python3").symlink_to(Path(sys.executable).resolve())
