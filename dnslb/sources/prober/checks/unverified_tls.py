@@ -1,16 +1,17 @@
 """TLS for service checks, which send no secret and so need not verify the server."""
 
-import contextlib
 import socket
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 
-from dnslb.net.tls import describe_handshake_error
-from dnslb.net.trust import Trust, new_client_context
-from dnslb.sources.prober.checks.buffered_connection import CLOSED, Connection
-from dnslb.sources.prober.result import CheckFailed, failed
+import trio
 
-_CHUNK_BYTES = 16_384
+from dnslb.net.tls import describe_handshake_error, tls_cause
+from dnslb.net.trust import Trust, new_client_context
+from dnslb.sources.prober.checks.buffered_connection import CLOSE_TIMEOUT_S, CLOSED, Connection
+from dnslb.sources.prober.result import CheckFailed, failed
 
 
 class TlsRefused(CheckFailed):
@@ -27,14 +28,28 @@ def _context() -> ssl.SSLContext:
     return context
 
 
+class _Transport(Connection, trio.abc.Stream):
+    """The stream below TLS. Unlike trio's own, it raises `CheckFailed`, and never closes."""
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        await self.send(bytes(data))
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        return await self._receive()
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await trio.lowlevel.wait_writable(self.sock)
+
+    async def aclose(self) -> None:
+        """Leave the socket open for `close_gracefully`."""
+
+
 class UpgradableConnection(Connection):
     """A `Connection` that can switch to TLS, at its start or after STARTTLS."""
 
     def __init__(self, sock: socket.socket) -> None:
         super().__init__(sock)
-        self._incoming = ssl.MemoryBIO()
-        self._outgoing = ssl.MemoryBIO()
-        self._tls: ssl.SSLObject | None = None
+        self._tls: trio.SSLStream[_Transport] | None = None
 
     @property
     def is_encrypted(self) -> bool:
@@ -43,66 +58,48 @@ class UpgradableConnection(Connection):
     async def start_tls(self, server_name: str | None) -> None:
         """Complete a TLS handshake. Raises `CheckFailed`."""
         self.buffer.clear()
-        tls = _context().wrap_bio(self._incoming, self._outgoing, server_hostname=server_name)
-        while not self.is_encrypted:
-            try:
-                tls.do_handshake()
-                self._tls = tls
-            except ssl.SSLWantReadError:
-                await self._flush()
-                if not await self._fill():
-                    raise CheckFailed(CLOSED) from None
-            except ssl.SSLError as error:
-                raise _failure_of(error) from error
-        await self._flush()
+        tls = trio.SSLStream(_Transport(self.sock), _context(), server_hostname=server_name)
+        with _translate_errors():
+            await tls.do_handshake()
+        self._tls = tls
 
     async def send(self, data: bytes) -> None:
         if self._tls is None:
             return await super().send(data)
-        try:
-            if data:
-                self._tls.write(data)
-        except ssl.SSLError as error:
-            raise _failure_of(error) from error
-        return await self._flush()
+        with _translate_errors():
+            return await self._tls.send_all(data)
 
     async def _receive(self) -> bytes:
         if self._tls is None:
             return await super()._receive()
-        while True:
-            try:
-                return self._tls.read(_CHUNK_BYTES)
-            except ssl.SSLWantReadError:
-                if not await self._fill():
-                    return b""
-            except ssl.SSLZeroReturnError:
-                return b""
-            except ssl.SSLError as error:
-                raise _failure_of(error) from error
+        with _translate_errors():
+            return bytes(await self._tls.receive_some())
 
     async def _say_goodbye(self, goodbye: bytes) -> None:
-        await self.send(goodbye)
         if self._tls is None:
+            await self.send(goodbye)
             return
-        # Let the server respond and close first, or it logs that it could not write.
         try:
+            # The shields let both messages leave even if the deadline has passed.
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
+                await self.send(goodbye)
+            # Let the server respond and close first, or it logs that it could not write.
             while goodbye and await self._receive():
                 pass
         finally:
-            # This writes close_notify, and then raises because the server's has not arrived.
-            with contextlib.suppress(ssl.SSLError):
-                self._tls.unwrap()
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
+                await self._tls.aclose()  # sends close_notify
             self._tls = None
-            await self._flush()
-
-    async def _flush(self) -> None:
-        await super().send(self._outgoing.read())
-
-    async def _fill(self) -> bool:
-        """Pass the next data from the socket to TLS; return False if the server has closed."""
-        return bool(self._incoming.write(await super()._receive()))
 
 
-def _failure_of(error: ssl.SSLError) -> CheckFailed:
-    is_alert = "_ALERT_" in (getattr(error, "reason", None) or "")
-    return (TlsRefused if is_alert else CheckFailed)(failed(describe_handshake_error(error)))
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except trio.BrokenResourceError as error:
+        cause = tls_cause(error)
+        if cause is None or isinstance(cause, ssl.SSLEOFError):
+            raise CheckFailed(CLOSED) from error
+        is_alert = "_ALERT_" in (getattr(cause, "reason", None) or "")
+        result = failed(describe_handshake_error(cause))
+        raise (TlsRefused if is_alert else CheckFailed)(result) from error

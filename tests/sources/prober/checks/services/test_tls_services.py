@@ -1,5 +1,6 @@
 """The checks of ``imaps://`` and the other schemes that start with a TLS handshake."""
 
+import math
 import socket
 import ssl
 from contextlib import suppress
@@ -11,6 +12,8 @@ import trustme
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.service_protocols import TLS_SERVICES, Service, service_for_scheme
 from dnslb.sources.prober.agent_memory import AgentMemory
+from dnslb.sources.prober.checks.buffered_connection import CLOSED
+from dnslb.sources.prober.checks.unverified_tls import UpgradableConnection
 from dnslb.sources.prober.one_off_check import OneOffChecker
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
@@ -107,3 +110,35 @@ async def test_demand_for_a_client_certificate_passes_unless_the_server_has_repl
             results.append(await check(checker, "imaps", port))
     assert [result.healthy for result in results] == [True, True, False]
     assert (results[0].reason.kind, results[1]) == ("service-error", PASS_RESULT)
+
+
+@pytest.mark.parametrize("completes_handshake", [False, True])
+async def test_close_without_close_notify_is_reported_as_a_close(
+    checker: OneOffChecker, tls_context: ssl.SSLContext, completes_handshake: bool
+) -> None:
+    async def serve(stream: trio.SocketStream) -> None:
+        if completes_handshake:
+            await trio.SSLStream(stream, tls_context, server_side=True).do_handshake()
+        else:
+            await stream.receive_some()
+        await stream.aclose()
+
+    async with endpoints.run_endpoint(serve) as port:
+        assert CLOSED.message in (await check(checker, "imaps", port)).message
+
+
+async def test_goodbye_and_close_notify_are_sent_after_the_deadline(
+    tls_context: ssl.SSLContext,
+) -> None:
+    tls_context.num_tickets = 0  # The server would send them to a closed socket.
+    client_socket, server_socket = socket.socketpair()
+    client_socket.setblocking(False)
+    stream = trio.SocketStream(trio.socket.from_stdlib_socket(server_socket))
+    with client_socket, trio.fail_after(WAIT_TIMEOUT_S):
+        async with trio.SSLStream(stream, tls_context, server_side=True) as server:
+            connection = UpgradableConnection(client_socket)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(server.do_handshake)
+                await connection.start_tls(NAME)
+            await connection.close_gracefully(b"QUIT\r\n", until=-math.inf)
+            assert [await server.receive_some(), await server.receive_some()] == [b"QUIT\r\n", b""]
