@@ -25,8 +25,20 @@ from dnslb.decide.status.alerts.zones import (
     zone_failure_alerts,
     zone_lookup_alerts,
 )
+from dnslb.decide.status.change_history import build_held_view
 from dnslb.decide.status.detection_text import check_detection_alert
 from dnslb.decide.status.endpoint_views import LAST_SEEN_DOWN_SUFFIX
+from dnslb.decide.status.obstacles import (
+    Condition,
+    GateClosed,
+    Held,
+    LeftUnchanged,
+    UpdateFacts,
+    UpdateObstacle,
+    WriteDelayed,
+    ZoneFailure,
+    find_obstacles,
+)
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import RATE_LIMIT_BLOCK_TEXT, describe_write_block
 from dnslb.decide.watchdog.failover_watchdog import WatchdogReport
@@ -43,6 +55,14 @@ _INTERRUPTION_TEXTS: Mapping[Interruption, str] = {
     "anchors": "waits for the anchors",
     "stall": "stalls of its process",
     "restart": "a restart",
+}
+_WAIT_TEXTS: Mapping[Condition, str] = {
+    Condition.UNATTENDED: "no instance has kept the lease for long enough to update DNS",
+    Condition.NO_LEADER: "no instance is known to hold the lease",
+    Condition.PREVIOUS_LEADER: (
+        "the new leader is waiting for the previous leader's last write to end"
+    ),
+    Condition.RATE_LIMITED: f"the update is {RATE_LIMIT_BLOCK_TEXT}",
 }
 
 
@@ -111,14 +131,15 @@ class FailoverAlertBuilder:
             for kind in cause_kinds
             if kind.scope in subjects
         ]
-        if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
-            msg = obstacle.sentence
-            hint = obstacle.next
-            facts = obstacle.facts
-            subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
-            causes.insert(0, AlertKey(obstacle.kind, subject))
+        obstacles = list(find_obstacles(self._update_facts(name, zone, held_changes)))
+        if cause := next(self._possible_causes(finding, zone, obstacles), None):
+            msg = cause.sentence
+            hint = cause.next
+            facts = cause.facts
+            subject = "" if cause.kind == Kind.ZONE_UNKNOWN else cause.subject
+            causes.insert(0, AlertKey(cause.kind, subject))
         else:
-            msg = self._describe_wait(finding, zone)
+            msg = self._describe_wait(finding, zone, obstacles)
             hint = f"dnslbctl why {name}"
             facts = NO_FACTS
         message = f"{_describe_problem(finding, self.context.settings.server_by_address)}: {msg}"
@@ -128,8 +149,39 @@ class FailoverAlertBuilder:
         facts = facts._replace(causes=tuple(causes), failed=failed_addresses)
         return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, message, hint, facts)
 
+    def _update_facts(
+        self, name: str, zone: ZoneState | None, held_changes: Sequence[HeldChange]
+    ) -> UpdateFacts:
+        context = self.context
+        facts = UpdateFacts(
+            name,
+            has_store_error=self.store_error is not None,
+            changes=[build_held_view(hold, hold.change.created_wall) for hold in held_changes],
+            gate=describe_gate(context.gate, context.settings),
+            is_attended=self.is_attended,
+            has_leader=context.lease is not None,
+        )
+        if zone is None:
+            has_lookup_error = name in self.zones.lookups.failures_by_name()
+            return facts._replace(has_lookup_error=has_lookup_error, has_zone=False)
+        plan = self.plan_queue.plans.get(zone.name)
+        problem_alerts = (
+            problem_alert(problem)
+            for problem in (plan.problems if plan is not None else ())
+            if name == (problem.zone if isinstance(problem, UnsafePlan) else problem.key.name)
+        )
+        return facts._replace(
+            zone_failure=ZoneFailure.of(zone),
+            plan_problem=next(problem_alerts, None),
+            awaits_previous_leader=context.now.mono < zone.reads.not_before_mono,
+            is_rate_limited=zone.are_updates_rate_limited,
+            is_zone_read=zone.reads.is_current,
+            is_write_in_flight=bool(zone.writes.plans_in_flight),
+            write_block=zone.writes.block,
+        )
+
     def _possible_causes(
-        self, finding: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
+        self, finding: BlockedFailover, zone: ZoneState | None, obstacles: Sequence[UpdateObstacle]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
         name = finding.name
@@ -140,64 +192,69 @@ class FailoverAlertBuilder:
         if is_unproven and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, problem, settings.server_by_address)
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
-            yield from self._write_failure_causes(name, zone, held_changes)
+            for obstacle in obstacles:
+                yield from self._alerts_of(obstacle, name, zone)
         view = self.context.balancers[name].view
         if view is not None and view.state == "down" and self.active_config.lacks_endpoints(name):
             yield leader_lacks_endpoints_alert()
 
-    def _write_failure_causes(
-        self, name: str, zone: ZoneState | None, holds: Sequence[HeldChange]
-    ) -> Iterator[StatusAlert]:
-        """Yield the alerts that could explain why the provider does not have a name's update."""
+    def _alerts_of(
+        self, obstacle: UpdateObstacle, name: str, zone: ZoneState | None
+    ) -> Sequence[StatusAlert]:
+        """Return the alerts that report an obstacle to a name's update, if any do."""
         settings = self.context.settings
         now = self.context.now
-        if self.store_error is not None:
-            yield state_store_alert(self.store_error)
-        if zone is None and (failure := self.zones.lookups.failures_by_name().get(name)):
-            yield from zone_lookup_alerts({name: failure}, settings, now)
-        if zone is not None and (
-            not zone.errors.refused_names or name in zone.errors.refused_names
-        ):
-            yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
-        open_holds = (hold for hold in holds if hold.dropped_by is None and hold.kind != "return")
-        yield from held_change_alerts(open_holds, settings)
-        if zone is not None and (plan := self.plan_queue.plans.get(zone.name)):
-            for problem in plan.problems:
-                if name == (problem.zone if isinstance(problem, UnsafePlan) else problem.key.name):
-                    yield problem_alert(problem)
+        match obstacle:
+            case Condition.STORE_ERROR if self.store_error is not None:
+                return [state_store_alert(self.store_error)]
+            case Condition.LOOKUP_ERROR:
+                failure = self.zones.lookups.failures_by_name()[name]
+                return list(zone_lookup_alerts({name: failure}, settings, now))
+            case Condition.ZONE_ERROR | Condition.REFUSED if zone is not None:
+                return zone_failure_alerts(zone, settings.provider_of(name).name, now)
+            case Held(change) if not change.dropped:
+                return held_change_alerts([self.plan_queue.held_changes[change.id]], settings)
+            case LeftUnchanged(alert):
+                return [alert]
+            case _:
+                return []
 
-    def _describe_wait(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
+    def _describe_wait(
+        self, failover: BlockedFailover, zone: ZoneState | None, obstacles: Sequence[UpdateObstacle]
+    ) -> str:
         """Describe what the failover waits for, if no other alert does."""
-        gate_text = describe_gate(self.context.gate, self.context.settings)
-        if reason := gate_text or self._explain_kept_addresses(failover):
+        for obstacle in obstacles:
+            if isinstance(obstacle, GateClosed):
+                return obstacle.reason
+        if reason := self._explain_kept_addresses(failover):
             return reason
-        if not self.is_attended:
-            return "no instance has kept the lease for long enough to update DNS"
-        if self.context.lease is None:
-            return "no instance is known to hold the lease"
-        if zone is not None and self.context.now.mono < zone.reads.not_before_mono:
-            return "the new leader is waiting for the previous leader's last write to end"
-        if zone is not None and zone.are_updates_rate_limited:
-            return f"the update is {RATE_LIMIT_BLOCK_TEXT}"
-        stage = self._describe_update_stage(failover, zone)
+        for obstacle in obstacles:
+            if isinstance(obstacle, Condition) and obstacle in _WAIT_TEXTS:
+                return _WAIT_TEXTS[obstacle]
+        stage = self._describe_update_stage(failover, zone, obstacles)
         # Between two waits for the rate limit, an update passes through the other stages.
         recent_mono = self.context.now.mono - WITHDRAWAL_DELAY_S_MAX
         if zone is not None and zone.rate_limited_until_mono > recent_mono:
             return f"the zone has been {RATE_LIMIT_BLOCK_TEXT}; {stage}"
         return stage
 
-    def _describe_update_stage(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
+    def _describe_update_stage(
+        self, failover: BlockedFailover, zone: ZoneState | None, obstacles: Sequence[UpdateObstacle]
+    ) -> str:
         """Describe how far the leader has got with the failover's update."""
-        if zone is None or not zone.reads.is_current:
-            return "dnslb has not been able to read the zone yet"
-        if zone.writes.plans_in_flight:
-            return "the provider has not responded to the update yet"
-        if reason := describe_write_block(zone.writes.block, self.context.settings):
-            return reason
+        for obstacle in obstacles:
+            if obstacle in (Condition.NO_ZONE, Condition.ZONE_UNREAD):
+                return "dnslb has not been able to read the zone yet"
+            if obstacle is Condition.WRITE_IN_FLIGHT:
+                return "the provider has not responded to the update yet"
+            if isinstance(obstacle, WriteDelayed) and (
+                reason := describe_write_block(obstacle.block, self.context.settings)
+            ):
+                return reason
         # An obstacle that has just cleared leaves the update in one of these two stages.
         if not self.plan_queue.has_planned(failover.name):
             return "the update is being planned"
-        plan = self.plan_queue.plans.get(zone.name)
+        plan = None if zone is None else self.plan_queue.plans.get(zone.name)
         if plan is not None and any(change.key.name == failover.name for change in plan.changes):
             return "the update is planned, and will be sent once dnslb has stored its state"
         return "dnslb knows no reason for this; report it as a bug"

@@ -1,15 +1,17 @@
-"""Names what keeps failed addresses in DNS, whichever addresses dnslb has selected."""
+"""Words what keeps failed addresses in DNS, whichever addresses dnslb has selected."""
 
-from collections.abc import Collection, Container, Mapping, Set as AbstractSet
+from collections.abc import Collection, Mapping, Set as AbstractSet
 from dataclasses import dataclass
 from functools import cached_property
 
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.selection.overrides import find_pause
+from dnslb.decide.status.change_history import build_held_view
+from dnslb.decide.status.obstacles import Condition, Held, UpdateFacts, ZoneFailure, find_obstacles
 from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import LoadBalancerView
+from dnslb.model.views.status import ChangeView, LoadBalancerView
 
 
 @dataclass(frozen=True)
@@ -19,9 +21,7 @@ class UpdateObstacles:
     settings: Settings
     pauses: Mapping[str, Pause]
     held_changes: Collection[HeldChange]
-    unwritable_zones: Container[str]
-    refused_ips_by_zone: Mapping[str, Mapping[str, AbstractSet[str]]]
-    """By zone and name, the addresses whose withdrawal or addition the provider has refused."""
+    failures_by_zone: Mapping[str, ZoneFailure]
     has_store_error: bool
 
     def describe(self, view: LoadBalancerView, addresses: AbstractSet[str]) -> str:
@@ -29,27 +29,33 @@ class UpdateObstacles:
         if view.zone is None:
             return ""
         provider = self.settings.provider_of(view.zone).name
-        if find_pause(self.pauses, view.zone, view.name, provider):
-            return "DNS updates are paused"
-        if self.has_store_error:
-            return "dnslb cannot save its state"
-        if view.zone in self.unwritable_zones:
-            return "dnslb cannot update the zone"
-        for hold in self._holds_by_name.get(view.name, ()):
-            if all(_keeps(hold, address) for address in addresses):
-                if hold.dropped_by is not None:
-                    return "an operator rejected a change to the record"
+        facts = UpdateFacts(
+            view.name,
+            addresses,
+            pause=find_pause(self.pauses, view.zone, view.name, provider),
+            has_store_error=self.has_store_error,
+            zone_failure=self.failures_by_zone.get(view.zone),
+            changes=self._changes_by_name.get(view.name, ()),
+        )
+        match next(find_obstacles(facts), None):
+            case Pause():
+                return "DNS updates are paused"
+            case Condition.STORE_ERROR:
+                return "dnslb cannot save its state"
+            case Condition.ZONE_ERROR:
+                return "dnslb cannot update the zone"
+            case Condition.REFUSED:
+                return "the provider refuses the update"
+            case Held(change) if change.dropped:
+                return "an operator rejected a change to the record"
+            case Held():
                 return "a change to the record is held for approval"
-        refused_ips = self.refused_ips_by_zone.get(view.zone, {}).get(view.name, frozenset())
-        return "the provider refuses the update" if addresses <= refused_ips else ""
+            case _:
+                return ""
 
     @cached_property
-    def _holds_by_name(self) -> Mapping[str, list[HeldChange]]:
-        return group_by(self.held_changes, lambda hold: hold.lb)
-
-
-def _keeps(hold: HeldChange, address: str) -> bool:
-    """Return whether a held change keeps an address. Outages count held withdrawals separately."""
-    if hold.kind in ("first-contact", "drift"):  # These leave the whole RRset unchanged.
-        return address in hold.change.before
-    return hold.kind == "configuration" and address in hold.addresses
+    def _changes_by_name(self) -> Mapping[str, list[ChangeView]]:
+        """The held changes, apart from the withdrawals, which outages count separately."""
+        holds = (hold for hold in self.held_changes if hold.kind != "withdrawal")
+        changes = (build_held_view(hold, hold.change.created_wall) for hold in holds)
+        return group_by(changes, lambda change: change.key.name)
