@@ -55,6 +55,8 @@ def cause_advice(cause: FailureCause) -> str:
             )
         case "proxy-protocol":
             return "set proxy-protocol = true"
+        case "moved":
+            return "set expect = [200, 399] to accept the redirect"
         case _:
             assert_never(cause)
 

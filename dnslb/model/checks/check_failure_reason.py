@@ -74,10 +74,13 @@ _NOTICE_KINDS: frozenset[ReasonKind] = UNTRUSTED_KINDS | {
     "warning", "connect-only", "login-refused", "service-error", "primary", "response",
 }  # fmt: skip
 
-FailureCause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]
+FailureCause = Literal[
+    "client-certificate", "http2", "intermediate-certificate", "proxy-protocol", "moved"
+]
 """A recognized cause of a failed health check.
 
-It only selects the advice shown to the operator, and never changes the check's result.
+It selects the advice shown to the operator, and never changes the check's result. ``moved`` can
+change an auto-detected check (`dnslb.decide.moved_redirect`).
 """
 
 CAUSE_TEXTS: Mapping[FailureCause, str] = {
@@ -85,6 +88,7 @@ CAUSE_TEXTS: Mapping[FailureCause, str] = {
     "http2": "the server speaks only HTTP/2, as gRPC servers do, but checks use HTTP/1.1",
     "intermediate-certificate": "an intermediate certificate is missing, or the CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
+    "moved": "that host name resolves to other servers",
 }
 
 LIMITER_ADVICE = (

@@ -46,6 +46,7 @@ _CAUSE_PHRASES: Mapping[FailureCause, str] = {
     "http2": "the server speaks only HTTP/2",
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
+    "moved": "that host name resolves to other servers",
 }
 _CAUSES_BY_PHRASE = {phrase: cause for cause, phrase in _CAUSE_PHRASES.items()}
 _MESSAGE_PATTERN = re.compile(
