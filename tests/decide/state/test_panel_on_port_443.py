@@ -2,7 +2,10 @@
 
 import pytest
 
+from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.votes.health import UNKNOWN, UP, Report
 from tests.decide.auto_check_servers import (
     REDIRECT_MESSAGE,
     REFUSED_MESSAGE,
@@ -110,6 +113,21 @@ def test_application_that_the_panel_hides_is_withdrawn_after_the_upgrade():
     sim = start(StoredAutoCheck(UNVERIFIED_HTTPS, (A, B), usual_statuses=()))
     assert respond(sim, BROKEN, WITH_PANEL, 45) == HTTP_AND_HTTPS
     assert sim.dns(WWW) == (B,)
+
+
+def test_first_http_pass_is_noticed_although_no_reason_changes():
+    sim = start(StoredAutoCheck(UNVERIFIED_HTTPS, (A, B), usual_statuses=()))
+    monitors = sim.status.monitors
+    protocols = [monitor.protocol for monitor in monitors.monitors]
+    notice = Reason("untrusted", status=200)
+    notices = {index: notice for index, protocol in enumerate(protocols) if protocol == "https"}
+    for http_vote in (UNKNOWN, UNKNOWN, *[UP] * 8):
+        votes = bytes(http_vote if protocol == "http" else UP for protocol in protocols)
+        for agent in sim.settings.agents:
+            report = Report(agent, monitors, votes, sim.now.mono, sim.now.wall, reasons=notices)
+            sim.feed(ReportArrived(report))
+        sim.wait(5, keep_fresh=False)
+    assert sim.state.auto_checks[WWW].check == HTTP_AND_HTTPS
 
 
 def test_outage_at_the_first_start_does_not_leave_the_check_on_the_panel():
