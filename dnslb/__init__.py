@@ -1,3 +1,3 @@
 """The dnslb daemon, its agent and its setup commands. Only `dnslb.api` is a public interface."""
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"

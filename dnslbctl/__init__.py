@@ -1,3 +1,3 @@
 """The operator's command-line tool and console. Only `dnslbctl.client` is a public interface."""
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"

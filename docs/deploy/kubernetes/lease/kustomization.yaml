@@ -21,4 +21,4 @@ labels:
 images:
   - name: dnslb
     newName: registry.example.org/dnslb
-    newTag: 0.13.0
+    newTag: 0.14.0
