@@ -11,9 +11,10 @@ from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
 from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, service_for_scheme
+from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
-from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.services import mysql, ssh
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
@@ -23,6 +24,7 @@ from tests.system.servers.service_servers import ServiceServer, running_server
 pytestmark = pytest.mark.slow
 
 CHECK_COUNT = 20
+SSHGUARD_WINDOW_S = 1800
 LOG_LINES_PER_CHECK = {
     "redis": 0,
     "postgres": 0,
@@ -31,7 +33,6 @@ LOG_LINES_PER_CHECK = {
     "smtps": 2,
     "imap": 1,
     "imaps": 1,
-    "ssh": 1,
     "ldap": 0,
     "mqtt": 3,
     "dns": 0,
@@ -306,3 +307,50 @@ async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.M
 
         server.stop()
         assert await checker.check() == CheckResult(False, REFUSED)
+
+
+async def is_blocked_by_sshguard(log_lines: list[str]) -> bool:
+    """Return whether SSHGuard, with its stock limits, blocks a client for these lines."""
+    log = "".join(f"{line}\n" for line in log_lines).encode()
+    parser = await trio.run_process(
+        [require_program("sshg-parser")], stdin=log, capture_stdout=True
+    )
+    attacks = parser.stdout.replace(b"127.0.0.1", b"192.0.2.1")  # It never blocks its own host.
+    blocker = await trio.run_process(
+        [require_program("sshg-blocker")], stdin=attacks, capture_stdout=True
+    )
+    return b"block 192.0.2.1" in blocker.stdout
+
+
+@pytest.mark.parametrize(("gap_s", "is_blocked"), [(ssh.GREETING_GAP_S, False), (300.0, True)])
+async def test_sshguard_tolerates_four_agents_with_one_source_address(
+    monkeypatch: pytest.MonkeyPatch, gap_s: float, is_blocked: bool
+) -> None:
+    """The shorter gap shows that SSHGuard does count the greetings."""
+    skipped_s = 0
+    monkeypatch.setattr(ssh, "GREETING_GAP_S", gap_s)
+    monkeypatch.setattr(ssh, "mono_s", lambda: mono_s() + skipped_s)
+    with running_server("ssh") as server:
+        checkers = [ServiceChecker("ssh", server) for _ in range(4)]
+        await checkers[0].wait_for(PASS_RESULT)
+        while (skipped_s := skipped_s + 10) < SSHGUARD_WINDOW_S:
+            assert [await checker.check() for checker in checkers] == [PASS_RESULT] * 4
+        assert await is_blocked_by_sshguard(await wait_for_stable_log(server)) == is_blocked
+
+
+async def test_ssh_check_follows_the_state_of_sshd(monkeypatch: pytest.MonkeyPatch) -> None:
+    with running_server("ssh") as server, closing(ServiceChecker("ssh", server)) as checker:
+        await checker.wait_for(PASS_RESULT)
+        log_before = await wait_for_stable_log(server)
+        server.freeze()
+        monkeypatch.setattr(ssh, "mono_s", lambda: mono_s() + ssh.GREETING_GAP_S)
+        assert not any([(await checker.check(0.05)).healthy for _ in range(CHECK_COUNT)])
+        server.send_signal(signal.SIGCONT)
+        assert await checker.check() == PASS_RESULT
+        (line,) = (await wait_for_stable_log(server))[len(log_before) :]
+        assert line.endswith("[preauth]")
+
+        server.stop()
+        assert await checker.check() == CheckResult(False, REFUSED)
+        server.start()
+        await checker.wait_for(PASS_RESULT)

@@ -167,7 +167,13 @@ _SMTP = ServiceCheck(
     LOGGED_NOTE,
     limitation="The check does not detect login or delivery failures",
 )
-_SSH_CHECK = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
+_SSH_CHECK = ServiceCheck(
+    "ssh",
+    "by connecting, and at longer intervals by its SSH greeting",
+    "a firewall may limit the rate of SSH connections",
+    limitation="To avoid a ban, dnslb reads the greeting only every 11 minutes, so a hung server "
+    "can stay in DNS that long",
+)
 BANNER_PORTS: Mapping[int, ServiceCheck] = {
     22: _SSH_CHECK,
     25: _SMTP,

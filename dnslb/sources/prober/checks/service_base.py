@@ -111,6 +111,8 @@ class ServerState:
     """The result of that login."""
     last_error_packet: bytes = b""
     """The most recent error packet from a MySQL server."""
+    greeting_due_mono: float = -math.inf
+    """When an SSH server may next be asked for its greeting, on trio's clock."""
     unfinished_session: Session | None = None
     """The connection of a check that timed out halfway through the protocol.
 

@@ -80,6 +80,14 @@ def _is_self_connected(sock: socket.socket, port: int) -> bool:
         return False
 
 
+def enable_keepalive(sock: socket.socket) -> None:
+    """Make the kernel notice within seconds if the server's host goes away or reboots."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1)):
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
+
+
 def close_gracefully(sock: socket.socket, *, allow_time_wait: bool = True) -> None:
     """Close a socket gracefully, with FIN instead of RST.
 

@@ -95,7 +95,7 @@ async def check(monitor: Monitor, context: ServiceContext) -> CheckResult:
             if is_backing_off and not _has_data(sock):
                 sock.close()
                 return state.refusal_result
-            _enable_keepalive(sock)
+            tcp.enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
             session = state.unfinished_session = Session(sock, monitor, context)
         if context.services is not None:
@@ -135,14 +135,6 @@ def _has_data(sock: socket.socket) -> bool:
     poller = select.poll()
     poller.register(sock, select.POLLIN)
     return bool(poller.poll(0))
-
-
-def _enable_keepalive(sock: socket.socket) -> None:
-    """Make the kernel notice within seconds if the server's host goes away or reboots."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1)):
-        sock.setsockopt(socket.IPPROTO_TCP, option, value)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
 
 
 async def _log_in_and_close(state: ServerState, session: Session) -> Reply:

@@ -23,7 +23,7 @@ from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.dns import SERVFAIL_RESULT
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
-from dnslb.sources.prober.checks.services import mysql
+from dnslb.sources.prober.checks.services import mysql, ssh
 from dnslb.sources.prober.checks.spoken_protocols import server_key
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
@@ -144,8 +144,13 @@ def mysql_error_packet(code: int, message: str, sequence_id: int = 0) -> bytes:
     ids=lambda param: param[:24] if isinstance(param, str) else param[:6].hex(),
 )
 async def test_first_reply_decides_the_result_and_proves_the_protocol(
-    server_states: ServerStates, service: Service, response: bytes, message: str
+    monkeypatch: pytest.MonkeyPatch,
+    server_states: ServerStates,
+    service: Service,
+    response: bytes,
+    message: str,
 ) -> None:
+    monkeypatch.setattr(ssh, "GREETING_GAP_S", 0.0)
     server = ScriptedServer(RECORDED_EXCHANGES[service][0], response)
     async with endpoints.run_endpoint(server) as port:
         result = await check_service(service, port, server_states)
