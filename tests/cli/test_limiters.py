@@ -53,7 +53,7 @@ class Server:
         status = self.status_by_host.get(monitor.host) or await self.respond(monitor.host_header)
         return result_of(monitor, status)
 
-    async def send_request(self, auto_check, host, address, method, path, headers):
+    async def send_request(self, auto_check, host, address, path, headers):
         return ClientResponse(await self.respond(host), {}, b"")
 
     async def fetch_page(self, monitor, pace):

@@ -19,13 +19,13 @@ RUN_PAGE = HelpPage(
 INIT_PAGE = HelpPage(
     "init",
     "NAME[:PORT][/PATH]... [-o FILE] [--server HOST]... [--owner-id ID] [--notify URL] "
-    "[--ca FILE] [PROVIDER FLAGS]",
+    "[--ca FILE] [--guess-paths] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
     "It looks for each zone on this machine's name servers first, and then in DNS. It probes each "
-    "address as a client would. For a website, it looks for a request that reaches the "
-    "application; to specify the health endpoint yourself, give NAME/PATH. For another port or "
+    "address as a client would. For a website, it warns if the check seems not to reach the "
+    "application; to check a health endpoint instead of /, give NAME/PATH. For another port or "
     "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
     "(see 'dnslb run --help').",
     (
@@ -38,6 +38,7 @@ INIT_PAGE = HelpPage(
         options.INIT_OWNER_ID_FLAG,
         options.INIT_NOTIFY_FLAG,
         options.INIT_CA_FLAG,
+        options.INIT_GUESS_FLAG,
     ),
     takes_daemon_flags=True,
     arg_kind="names",

@@ -62,6 +62,9 @@ INIT_CA_FLAG = _path_option(
 INIT_SERVER_FLAG = _repeatable_option(
     "server", "HOST", "name the machine that has this host name's addresses after its first label"
 )
+INIT_GUESS_FLAG = _switch_option(
+    "guess-paths", "if the web server itself answers /, try common health paths without asking"
+)
 CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
     "owner-id",
     NAME.with_placeholder("ID"),

@@ -215,7 +215,7 @@ def _website_findings(
     results = [result for result in probe.detections if result.protocol == auto_check.protocol]
     failures = [f"{result.host} failed ({result})" for result in results if not result.is_working]
     host = template_endpoint(survey.name, results[0].host).monitor.host_header
-    url = f"{auto_check.protocol}://{host}{probe.path or survey.path or '/'}"
+    url = f"{auto_check.protocol}://{host}{survey.path or '/'}"
     is_dual_stack = len({":" in result.host for result in results}) > 1
     total = f"{len(results)} addresses" if is_dual_stack else plural(len(results), "server")
     text = f"{url}: {len(results) - len(failures)} of {total} healthy"

@@ -24,6 +24,7 @@ from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import INIT_PAGE
 from dnslb.cli.framework.options import (
     INIT_CA_FLAG,
+    INIT_GUESS_FLAG,
     INIT_NOTIFY_FLAG,
     INIT_OWNER_ID_FLAG,
     INIT_SERVER_FLAG,
@@ -41,7 +42,9 @@ from dnslb.cli.init.findings import describe_findings, print_findings, print_ski
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.named_servers import resolve_servers, server_warnings
 from dnslb.cli.init.notify_table import NotifyArgument, read_notify_arguments, receiver_entries
+from dnslb.cli.init.probes.trials import Trials
 from dnslb.cli.init.prompts import (
+    confirm_guessing,
     confirm_probe_findings,
     is_interactive,
     is_port,
@@ -54,6 +57,7 @@ from dnslb.cli.init.survey import (
     RequestedName,
     SurveyedName,
     choose_service_checks,
+    guess_health_paths,
     link_aliases,
     look_up_names,
     probe_names,
@@ -106,13 +110,7 @@ def run(argv: Sequence[str]) -> int:
     if is_interactive():
         surveys = list(map(prompt_for_addresses, surveys))
         server_by_address = server_by_address or prompt_for_servers(surveys)
-    surveys = run_async(partial(probe_names, surveys, ca_file))
-    if is_interactive():
-        surveys = list(map(confirm_probe_findings, surveys))
-    if all(survey.records.cname and not survey.target for survey in surveys):
-        raise DnslbError("; ".join(map(describe_findings, surveys)))
-    surveys = run_async(partial(choose_service_checks, surveys, ca_file))
-    surveys = link_aliases(surveys)
+    surveys = _choose_checks(surveys, ca_file, may_guess=arguments[INIT_GUESS_FLAG])
     text = _emit_config(
         surveys,
         arguments[INIT_OWNER_ID_FLAG],
@@ -135,6 +133,23 @@ def run(argv: Sequence[str]) -> int:
     _print_to_stderr(*(f"note: {note}" for note in _closing_notes(surveys)))
     print_skipped_names(surveys)
     return exit_code
+
+
+def _choose_checks(
+    surveys: list[SurveyedName], ca_file: Path | None, *, may_guess: bool
+) -> list[SurveyedName]:
+    """Probe the servers, and return the names with their checks. A terminal gets prompts."""
+    trials = Trials()
+    surveys = run_async(partial(probe_names, surveys, ca_file, trials))
+    if is_interactive():
+        surveys = list(map(confirm_probe_findings, surveys))
+    if all(survey.records.cname and not survey.target for survey in surveys):
+        raise DnslbError("; ".join(map(describe_findings, surveys)))
+    surveys = run_async(partial(choose_service_checks, surveys, ca_file, trials))
+    names = [survey.name for survey in surveys if survey.needs_health_path]
+    if names and (may_guess or (is_interactive() and confirm_guessing(names))):
+        surveys = run_async(partial(guess_health_paths, surveys, ca_file, trials))
+    return link_aliases(surveys)
 
 
 def _closing_notes(surveys: Sequence[SurveyedName]) -> Iterator[str]:

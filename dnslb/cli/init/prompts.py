@@ -89,5 +89,14 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
     return site
 
 
+def confirm_guessing(names: Sequence[str]) -> bool:
+    """Ask whether to guess health paths for these names."""
+    return _confirm(
+        f"The web server itself answers / for {join_limited(names, 5)}, so a check of / cannot "
+        "detect a failed application. Try common health paths, such as /health? To avoid a ban, "
+        "dnslb stops at each server's first refusal, such as a 404."
+    )
+
+
 def is_port(text: str) -> bool:
     return text.isascii() and text.isdecimal() and 0 < int(text[:6]) < 65536

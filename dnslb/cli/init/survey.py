@@ -19,7 +19,8 @@ from dnslb.cli.init.name_servers.local_servers import LocalNameServers
 from dnslb.cli.init.pacing import ProbeSlots, Progress
 from dnslb.cli.init.probes.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.probes.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
-from dnslb.cli.init.probes.service_probe import choose_check, responds_to_dns
+from dnslb.cli.init.probes.service_probe import choose_check, guess_service_path, responds_to_dns
+from dnslb.cli.init.probes.trials import Trials
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.provider_read import read_names
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_location
@@ -91,6 +92,13 @@ class SurveyedName:
     @property
     def has_endpoints(self) -> bool:
         return bool(self.records.addresses) or self.target is not None
+
+    @property
+    def needs_health_path(self) -> bool:
+        """Whether the web server answers ``/`` itself, so that guessing a path may help."""
+        result = self.service if self.port else self.web
+        app_check = None if result is None else result.app_check
+        return app_check is not None and app_check.failure == "not-guessed"
 
     @property
     def is_uncheckable(self) -> bool:
@@ -179,7 +187,7 @@ async def _read_zone_records(
 
 
 async def probe_names(
-    sites: Sequence[SurveyedName], ca_file: Path | None = None
+    sites: Sequence[SurveyedName], ca_file: Path | None = None, trials: Trials | None = None
 ) -> list[SurveyedName]:
     """Probe the servers behind each DNS name in ``sites``, and return the names with the results
     added. ``ca_file`` replaces the system's CAs.
@@ -188,7 +196,7 @@ async def probe_names(
     for site in sites:
         for address in site.records.addresses:
             names_by_address.setdefault(address, []).append(site.name)
-    prober = WebProber(names_by_address, TrustStore(TlsFiles(ca_file)))
+    prober = WebProber(names_by_address, TrustStore(TlsFiles(ca_file)), trials)
     await prober.load_ca_certificates()
     return await _probe_each(sites, "probing the servers", lambda site: _probe_name(site, prober))
 
@@ -241,12 +249,12 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
 
 
 async def choose_service_checks(
-    sites: Sequence[SurveyedName], ca_file: Path | None = None
+    sites: Sequence[SurveyedName], ca_file: Path | None = None, trials: Trials | None = None
 ) -> list[SurveyedName]:
     """Choose a health check for each name that was given with a port, and return all names with
     their checks. ``ca_file`` replaces the system's CAs.
     """
-    prober = WebProber({}, TrustStore(TlsFiles(ca_file)))
+    prober = WebProber({}, TrustStore(TlsFiles(ca_file)), trials)
     if any(site.port for site in sites):
         await prober.load_ca_certificates()
 
@@ -257,6 +265,25 @@ async def choose_service_checks(
         return replace(site, service=check)
 
     return await _probe_each(sites, "choosing service checks", choose_for_site)
+
+
+async def guess_health_paths(
+    sites: Sequence[SurveyedName], ca_file: Path | None = None, trials: Trials | None = None
+) -> list[SurveyedName]:
+    """Guess a health path for each name that needs one, and return all names with their checks."""
+    prober = WebProber({}, TrustStore(TlsFiles(ca_file)), trials)
+    await prober.load_ca_certificates()
+
+    async def guess_for_site(site: SurveyedName) -> SurveyedName:
+        if not site.needs_health_path:
+            return site
+        if site.web is not None and not site.port:
+            return replace(site, web=await prober.guess_path(site.name, site.web))
+        addresses, check = site.records.addresses, site.service_check
+        check = await guess_service_path(site.name, addresses, site.port, check, prober)
+        return replace(site, service=check)
+
+    return await _probe_each(sites, "guessing health paths", guess_for_site)
 
 
 def link_aliases(surveys: Sequence[SurveyedName]) -> list[SurveyedName]:

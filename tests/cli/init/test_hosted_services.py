@@ -158,7 +158,7 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
 
 async def skip_service_checks(
     surveyed_names: list[survey.SurveyedName],
-    _ca_file: Path | None,
+    *_arguments: object,
 ) -> list[survey.SurveyedName]:
     return surveyed_names
 

@@ -101,11 +101,7 @@ def test_generated_file_reports_server_health_for_each_name() -> None:
 def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
     plain_survey = make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
     assert plain_survey.web is not None
-    check = ApplicationCheck(
-        Exchange("GET", "/up", ClientResponse(200, {}, b"")),
-        Exchange("OPTIONS", "/", ClientResponse(405, {}, b"")),
-        is_rate_limited=True,
-    )
+    check = ApplicationCheck(Exchange("/up", ClientResponse(200, {}, b"")), is_rate_limited=True)
     surveyed_names = [
         replace(
             plain_survey, name="app.example.org", web=replace(plain_survey.web, app_check=check)
@@ -118,7 +114,6 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         "app.example.org": {
             "endpoints": [IP_A],
             "path": "/up",
-            "options-path": "/",
             "rise": 1,
             "hold": False,
         },

@@ -48,9 +48,9 @@ class SingleHostHandler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         self.send_response(200 if self.headers["Host"] == "www.example.org" else 404)
-        self.send_header("Content-Length", "2")
+        self.send_header("Content-Length", "4")
         self.end_headers()
-        self.wfile.write(b"ok")
+        self.wfile.write(b"shop")
 
     def log_message(self, *arguments: object) -> None:
         pass
@@ -267,13 +267,11 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(
     vhost_server.shutdown()
     vhost_server.server_close()
     config = parse_config(result)
-    # The other one returns the same page for every host.
+    # The other one returns one other page for every host.
     assert "; 192.0.2.2 gave the same response" in " ".join(result.stdout.replace("# ", "").split())
     assert config["octodns-class"] == "octodns_hetzner.HetznerProvider"
     assert config["octodns"] == {"token": "env:HETZNER_TOKEN", "backend": "hcloud"}
-    assert config["lb"] == {
-        "www.example.org": {"endpoints": ["192.0.2.1", "192.0.2.2"], "options-path": "/"}
-    }
+    assert config["lb"] == {"www.example.org": ["192.0.2.1", "192.0.2.2"]}
     assert "HETZNER_TOKEN" in result.stderr
     assert result.returncode == 1
 

@@ -1,14 +1,13 @@
 """Derives the paths under which an application may run from what a website refers to. No I/O.
 
 A referenced URL may change state or disappear with the next deployment, so only its leading path
-segments are used, and only if they are plain words. The exceptions are static files, and
-server-side scripts whose names suggest that they only read.
+segments are used, and only if they are plain words. The exception is the page's own scripts.
 """
 
 import html
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from urllib.parse import urljoin, urlsplit
 
 REFERENCES_MAX = 2000
@@ -23,20 +22,9 @@ _URL_RE = re.compile(
     r"""["'`](?:\$\{[^}]{0,60}\})?"""
     r"""((?:https?://[\w.:-]{1,260})?/[\w.~/-]{1,200}|(?:\./)?api/[\w./-]{0,200})["'`?$]"""
 )
-_ROBOTS_RE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
 _SOURCE_FILE_PATTERN = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
 _LIBRARY_RE = re.compile("vendor|polyfill|runtime|jquery|bootstrap")
 _PLAIN_SEGMENT_PATTERN = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
-# Requesting a script runs it, whatever the method, so only scripts with these names are requested.
-_READ_ONLY_SCRIPT_RE = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
-_READ_ONLY_RE = re.compile(
-    r"empty|blank|ping|health|status|version|info|time|config|index|api|search|query|ajax|data"
-    r"|stats|feed|(get|list|load|fetch|read|show|view)[\w-]*",
-    re.IGNORECASE,
-)
-"""Matches the name, without extension, of a server-side script that probably changes nothing."""
-_FILE_LITERAL_RE = re.compile(r"""["'`]([\w.~/:-]{1,200}\.(?:m?js|html?|php|cgi|pl|py))["'`?#]""")
-_SERVER_SCRIPT_SUFFIXES = (".php", ".cgi", ".pl", ".py")
 _ACTION_WORD_PATTERN = re.compile(
     r"(log|sign)[_-]?(out|off)|delet|remov|destroy|purge|flush|clear|reset|revoke|subscribe|cancel"
     r"|restart|reboot|reload|shutdown|install|upgrade|update|migrat|cron|trigger|hook|token|confirm"
@@ -46,9 +34,6 @@ _ACTION_WORD_PATTERN = re.compile(
 )
 _API_SEGMENT_PATTERN = re.compile(
     r"/_?(api|v[0-9]+|rest|graphql|rpc|backend|server|apps?|auth)\b", re.IGNORECASE
-)
-_ASSET_DIRECTORY_PATTERN = re.compile(
-    r"/_?(assets|static|css|js|img|images|fonts|icons|media|dist)/", re.IGNORECASE
 )
 
 
@@ -70,39 +55,13 @@ def same_origin_path(reference: str, host: str, base_path: str = "/") -> str | N
 
 
 def referenced_paths(body: bytes, host: str, base_path: str) -> list[str]:
-    """Return the paths on ``host`` that a page, script, manifest or robots.txt refers to."""
+    """Return the paths on ``host`` that a page, script or manifest refers to."""
     text = body.decode(errors="replace").replace("\\/", "/")
-    references = [*_REFRESH_RE.findall(text), *_URL_RE.findall(text), *_ROBOTS_RE.findall(text)]
+    references = [*_REFRESH_RE.findall(text), *_URL_RE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
         references = [*map(html.unescape, _URL_ATTRIBUTE_PATTERN.findall(text)), *references]
     unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]
     return list(filter(None, (same_origin_path(ref, host, base_path) for ref in unique_refs)))
-
-
-def quoted_file_paths(body: bytes, host: str, base_paths: Iterable[str]) -> list[str]:
-    """Return the paths of the pages and scripts on ``host`` whose names are quoted in ``body``.
-
-    A relative name is resolved against each of ``base_paths``, because a browser resolves it
-    against either the page or the script that contains it.
-    """
-    file_names = _FILE_LITERAL_RE.findall(body.decode(errors="replace").replace("\\/", "/"))
-    unique_names = list(dict.fromkeys(file_names))[:REFERENCES_MAX]
-    paths = (same_origin_path(name, host, base) for base in base_paths for name in unique_names)
-    return list(filter(is_read_only, dict.fromkeys(filter(None, paths))))
-
-
-def linked_files(paths: Sequence[str]) -> list[str]:
-    """Return the browser scripts among ``paths``, followed by the HTML pages."""
-    return [*source_files(paths), *(path for path in paths if path.endswith((".html", ".htm")))]
-
-
-def read_only_scripts(paths: Iterable[str]) -> list[str]:
-    """Return the server-side scripts among ``paths`` whose names suggest that they only read.
-
-    PHP and CGI run a script whatever the request method, so other scripts are never requested.
-    """
-    scripts = (path for path in dict.fromkeys(paths) if path.endswith(_SERVER_SCRIPT_SUFFIXES))
-    return [p for p in scripts if _READ_ONLY_RE.fullmatch(p.rpartition("/")[2].rpartition(".")[0])]
 
 
 def source_files(paths: Iterable[str]) -> list[str]:
@@ -117,12 +76,11 @@ def is_read_only(path: str) -> bool:
 
 
 def is_safe_prefix(path: str) -> bool:
-    """Return whether a path from a web server's configuration may be requested as it stands."""
-    name = path.rpartition("/")[2]
-    return is_read_only(path) and ("." not in name or bool(_READ_ONLY_SCRIPT_RE.fullmatch(name)))
+    """Return whether a path from a web server's configuration is neither a script nor an action."""
+    return is_read_only(path) and "." not in path.rpartition("/")[2]
 
 
-def safe_prefixes(path: str) -> Iterator[str]:
+def _safe_prefixes(path: str) -> Iterator[str]:
     """Yield the prefixes of ``path`` that are safe to request, the shortest first.
 
     A prefix ends before any segment that is not a plain word or that suggests an action.
@@ -130,9 +88,6 @@ def safe_prefixes(path: str) -> Iterator[str]:
     segments = path.split("/")[1:]
     prefix = "/"
     for depth, segment in enumerate(segments[:_PREFIX_DEPTH_MAX], 1):
-        if _READ_ONLY_SCRIPT_RE.fullmatch(segment):
-            yield prefix + segment
-            return
         if not _PLAIN_SEGMENT_PATTERN.fullmatch(segment) or not is_read_only(segment):
             return
         is_last_segment = depth == len(segments)
@@ -144,15 +99,8 @@ def safe_prefixes(path: str) -> Iterator[str]:
         yield prefix
 
 
-def ranked_prefixes(paths: Iterable[str]) -> list[str]:
-    """Return the prefixes of ``paths``, those most likely to belong to an application first."""
-    prefix_counts = Counter(prefix for path in paths for prefix in safe_prefixes(path))
-    return sorted(
-        prefix_counts,
-        key=lambda prefix: (
-            not _API_SEGMENT_PATTERN.search(prefix),
-            bool(_ASSET_DIRECTORY_PATTERN.search(prefix)),
-            prefix.rstrip("/").count("/"),
-            -prefix_counts[prefix],
-        ),
-    )
+def api_prefixes(paths: Iterable[str]) -> list[str]:
+    """Return the prefixes of ``paths`` that look like an API, the shortest and commonest first."""
+    counts = Counter(prefix for path in paths for prefix in _safe_prefixes(path))
+    prefixes = filter(_API_SEGMENT_PATTERN.search, counts)
+    return sorted(prefixes, key=lambda prefix: (prefix.rstrip("/").count("/"), -counts[prefix]))

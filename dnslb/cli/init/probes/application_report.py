@@ -4,36 +4,36 @@ from collections.abc import Iterator, Mapping
 
 from dnslb.advice.response_origin import LOGIN_ADVICE
 from dnslb.api.text import join_limited
-from dnslb.cli.init.probes.app_response_detection import is_cache_hit
-from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange, Obstacle
+from dnslb.cli.framework.options import INIT_GUESS_FLAG
+from dnslb.cli.init.probes.app_response_detection import forbids_caching, is_cache_hit
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Obstacle
 from dnslb.model.checks.check_secrets import CACHE_BUSTER
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import has_unique_query
 
 PATHS_SHOWN_MAX = 8
 _PATH_ADVICE = "set the check's path to a health endpoint of the application"
-_ADVICE_BY_FAILURE_REASON: Mapping[Obstacle | None, str] = {
+_ADVICE_BY_OBSTACLE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_PATH_ADVICE}",
-    "rate-limit": "A second check request could exceed the rate limit, and a healthy server would "
-    "then return status 503. Make the limit return 429, and run dnslb init again",
+    "not-guessed": f"If there is an application, {_PATH_ADVICE}, or let dnslb init try common "
+    f"ones with --{INIT_GUESS_FLAG.name}",
+    "refused": "To avoid a ban, dnslb stopped guessing after each server's first refusal. If there "
+    f"is an application, {_PATH_ADVICE}",
     "servers-differ": f"The servers respond differently to the same request: {_PATH_ADVICE} that "
     "exists on all servers",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_PATH_ADVICE}",
-    "cache": "A cache answers every request that dnslb tried: exclude a URL of the "
-    "application from caching, and check that URL",
-    "not-application": "The given path is answered by a static file or by the web server itself: "
-    "change it to a health endpoint of the application",
-    "constant": "The given path returns the same response to every HTTP method, so the response "
-    "may come from the web server itself. If it does, check a path that the application answers",
 }
-_CUSTOM_PATH_FAILURE_REASONS = ("rate-limit", "not-application", "constant")
 
 
 def describe_requests(app_check: ApplicationCheck) -> str:
-    """Return the chosen requests and their responses, without any conclusion from them."""
-    if not app_check.chosen_requests:
-        return f"The check sends GET {app_check.custom_path or '/'}"
-    text = f"The check sends {', and '.join(map(_describe_exchange, app_check.chosen_requests))}"
+    """Return the chosen request and its response, without any conclusion from them."""
+    text = f"The check sends GET {app_check.path}"
+    if app_check.health is None:
+        return text
+    response = app_check.health.response
+    media_type = response.headers.get("content-type", "").partition(";")[0].strip()
+    type_suffix = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
+    text += f" (returns {response.status}{type_suffix})"
     if app_check.login == "page" and app_check.is_behind_login:
         text += ". It does not log in, so it covers only the process that serves the login page"
     return text
@@ -42,9 +42,15 @@ def describe_requests(app_check: ApplicationCheck) -> str:
 def application_warnings(app_check: ApplicationCheck) -> Iterator[str]:
     """Yield each observed reason why the check may miss a failed application."""
     if app_check.down_servers:
-        yield f"The application is not responding on {join_limited(app_check.down_servers, 3)}"
+        servers = join_limited(app_check.down_servers, 3)
+        yield f"GET {app_check.path} fails on {servers}, where the application seems to be down"
     if reason := _app_not_reached_reason(app_check):
         yield reason
+    if app_check.unconfirmed_path:
+        yield (
+            f"GET {app_check.unconfirmed_path} works on one server, but was not tried on all. If "
+            "they all have it, make it the check's path"
+        )
     if cache_note := _describe_cache(app_check):
         yield (
             f"{cache_note}, so a server whose application has failed may stay in DNS. Exclude this "
@@ -57,11 +63,8 @@ def application_warnings(app_check: ApplicationCheck) -> Iterator[str]:
         )
     if app_check.unchecked_routes:
         paths_text = join_limited(app_check.unchecked_routes, PATHS_SHOWN_MAX)
-        message_prefix = "A web server on this machine forwards"
-        if app_check.has_separate_api:
-            message_prefix = "The response headers name other software for"
         yield (
-            f"{message_prefix} {paths_text}, "
+            f"A web server on this machine forwards {paths_text}, "
             "which dnslb does not check. If a separate process serves such a path, the server "
             "stays in DNS when that process fails. To check it too, see Several upstreams in "
             "docs/guides/health-checks.md"
@@ -77,50 +80,62 @@ def _app_not_reached_reason(check: ApplicationCheck) -> str:
         )
     if check.is_behind_login and check.login == "unknown":
         return (
-            "Even a URL that does not exist asks for a login. Unless the application does that "
-            f"itself, a server whose application has failed would stay in DNS: {LOGIN_ADVICE}"
+            "The website asks for a login. If a gateway does that rather than the application, a "
+            f"server whose application has failed would stay in DNS: {LOGIN_ADVICE}"
         )
-    if not check.chosen_requests:
+    if check.health is None:
         return _describe_failed_search(check)
-    if check.failure == "not-application":
-        return _ADVICE_BY_FAILURE_REASON[check.failure]
-    if all(exchange.may_be_fixed for exchange in check.chosen_requests):
-        req = check.chosen_requests[0]
+    if check.health.may_be_fixed:
         return (
-            f"The response to {req.method} {req.path} has no sign of an application, and may be a "
-            f"fixed one of the web server. If it is, {_PATH_ADVICE}"
+            f"The response to GET {check.path} has no sign of an application, and may come from "
+            f"the web server itself or its cache. If it does, {_PATH_ADVICE}"
         )
-    return _ADVICE_BY_FAILURE_REASON[check.failure] if check.failure == "rate-limit" else ""
+    return ""
+
+
+def _describe_failed_search(check: ApplicationCheck) -> str:
+    if not check.is_static:
+        text = f"GET {check.path} got no usable response from an application"
+        return text if check.custom_path else f"{text}. {_ADVICE_BY_OBSTACLE[check.failure]}"
+    return (
+        f"Only the web server is checked: it answers {check.path} itself, so a server whose "
+        f"application has failed would stay in DNS. {_ADVICE_BY_OBSTACLE[check.failure]}"
+    )
+
+
+def _may_be_cached(app_check: ApplicationCheck) -> bool:
+    """Return whether the website has a cache that the checked page does not opt out of."""
+    if app_check.health is None:
+        return False
+    page = app_check.health.response
+    has_cache = app_check.proxy.has_cache or passed_through_cache(page.headers)
+    return is_cache_hit(page) or (has_cache and not forbids_caching(page))
 
 
 def _describe_cache(app_check: ApplicationCheck) -> str:
-    """Return the sign of a cache that no request of the check bypasses, or ""."""
-    get_check = app_check.health
-    if get_check is None or (app_check.options is not None and not app_check.options.may_be_fixed):
+    """Return the sign of a cache that the check does not bypass, or ""."""
+    if app_check.health is None or not _may_be_cached(app_check):
         return ""
-    if is_cache_hit(get_check.response):
-        return f"A cache answers GET {get_check.path}"
-    is_via_cache = app_check.may_be_cached and passed_through_cache(get_check.response.headers)
-    if is_via_cache or (app_check.proxy.has_cache and not has_unique_query(get_check.path)):
-        return f"The website has a cache that may store {get_check.path}"
-    return ""
+    # The search has sent the plain request, so its cache hit says nothing about that query.
+    if is_cache_hit(app_check.health.response) and not app_check.has_changing_query:
+        return f"A cache answers GET {app_check.path}"
+    if _sends_unique_query(app_check) and not app_check.proxy.cache_ignores_query:
+        return ""
+    return f"The website has a cache that may store {app_check.path}"
+
+
+def _sends_unique_query(app_check: ApplicationCheck) -> bool:
+    return app_check.has_changing_query or has_unique_query(app_check.path)
 
 
 def application_notes(app_check: ApplicationCheck) -> Iterator[str]:
     """Yield explanations of the chosen keys, and ways to improve the check."""
-    get_check = app_check.health
-    if get_check is not None and has_unique_query(get_check.path):
-        yield f"{CACHE_BUSTER} changes with each request to bypass caches, so limit their size"
-        if not passed_through_cache(get_check.response.headers):
-            yield "Make sure that no cache ignores the query string"
-    if app_check.may_be_cached and get_check and not _describe_cache(app_check):
-        yield f"Make sure that no cache stores {get_check.path}"
-    if app_check.options is not None and app_check.failure == "constant":
-        yield _ADVICE_BY_FAILURE_REASON["constant"]
-    if app_check.options is not None:
-        yield "Most caches forward OPTIONS. Any status below 500, and 501, counts as healthy"
-    is_front_page = get_check is None or get_check.path.partition("?")[0] == "/"
-    if app_check.chosen_requests and is_front_page and not app_check.custom_path:
+    if _may_be_cached(app_check) and not _describe_cache(app_check):
+        yield (
+            f"The check bypasses the website's cache with a changing ?{CACHE_BUSTER}, so make sure "
+            "that the cache does not ignore the query string, and limit its size"
+        )
+    if app_check.health is not None and app_check.path == "/" and not app_check.custom_path:
         yield f"To detect failures such as a lost database, {_PATH_ADVICE}"
     if app_check.is_rate_limited:
         yield "The settings rise = 1 and hold = false keep the checks within the rate limit"
@@ -128,37 +143,8 @@ def application_notes(app_check: ApplicationCheck) -> Iterator[str]:
 
 def describe_accepted_status(app_check: ApplicationCheck) -> str:
     """Return which unusual status an auto-detected check accepts; "" if there is none."""
-    if app_check.expected_statuses:
-        status = app_check.health.response.status if app_check.health else app_check.front_status
-        return f"The key expect makes status {status} count as healthy"
-    if app_check.front_status == 404 and "path" not in app_check.keys and not app_check.custom_path:
+    if app_check.health is not None and app_check.expected_statuses:
+        return f"The key expect makes status {app_check.health.response.status} count as healthy"
+    if app_check.front_status == 404 and app_check.path == "/":
         return "The front page returns 404, which counts as healthy for this name"
     return ""
-
-
-def _describe_failed_search(check: ApplicationCheck) -> str:
-    if check.is_static:
-        text = (
-            f"Only the web server is checked: it answers {check.custom_path or '/'} itself, so a "
-            "server whose application has failed would stay in DNS"
-        )
-    elif check.failure is not None:
-        return _ADVICE_BY_FAILURE_REASON[check.failure]
-    elif check.front_page_response is None or check.custom_path:
-        text = f"GET {check.custom_path or '/'} got no usable response from an application"
-    else:
-        text = (
-            f"The response to GET / (status {check.front_status}) has no sign of an application, "
-            "and may be a fixed one of the web server"
-        )
-    if check.custom_path and check.failure not in _CUSTOM_PATH_FAILURE_REASONS:
-        return text
-    return f"{text}. {_ADVICE_BY_FAILURE_REASON[check.failure]}"
-
-
-def _describe_exchange(exchange: Exchange) -> str:
-    media_type = exchange.response.headers.get("content-type", "").partition(";")[0].strip()
-    status_suffix = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
-    if exchange.method == "OPTIONS" and exchange.response.status >= 400:
-        status_suffix += "; this status counts as healthy"
-    return f"{exchange.method} {exchange.path} (returns {exchange.response.status}{status_suffix})"

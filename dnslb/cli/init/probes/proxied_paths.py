@@ -40,6 +40,7 @@ _HAPROXY_RE = re.compile(r"\bpath(?:_beg|_dir|_reg)?(?:[ \t]+-(?:i|m \w+))*((?:[
 _CACHE_DIRECTIVE_RE = re.compile(
     r"\b(?:proxy|fastcgi|uwsgi|scgi)_cache\s+(?!off\b)|\bCacheEnable\s|\bcache-use\s"
 )
+_KEY_WITHOUT_QUERY_RE = re.compile(r"_cache_key\s(?![^;]*(?:request_uri|args|query_string))")
 _AUTH_DIRECTIVE_RE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
 _MASKED_502_PATTERN = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
 _FIXED_RESPONSE_RE = re.compile(
@@ -54,6 +55,7 @@ class ProxyConfig(NamedTuple):
     routes: Mapping[str, str] = {}
     """The upstream of each forwarded path; "" if it is not known."""
     has_cache: bool = False
+    cache_ignores_query: bool = False
     has_auth_gateway: bool = False
     """Whether another service has to authorize requests."""
     hides_errors: bool = False
@@ -197,6 +199,7 @@ def read_local_proxy(host: str, proc_dir: Path = processes.PROC_DIR) -> ProxyCon
     return ProxyConfig(
         upstreams_by_path,
         has_cache=bool(_CACHE_DIRECTIVE_RE.search(text)),
+        cache_ignores_query=bool(_KEY_WITHOUT_QUERY_RE.search(text)),
         has_auth_gateway=bool(_AUTH_DIRECTIVE_RE.search(text)),
         hides_errors=bool(_MASKED_502_PATTERN.search(text)),
         may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE_RE.search(text)),

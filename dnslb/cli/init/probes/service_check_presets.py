@@ -69,7 +69,6 @@ class ServiceCheck:
             "expect-text": self.expect_text,
             "server-name": self.server_name,
             "host-header": self.host_header,
-            "method": app_check.options and "OPTIONS",
             "expect": list(self.expect),
         }
         return {key: value for key, value in settings.items() if value} | app_check.rate_limit_keys

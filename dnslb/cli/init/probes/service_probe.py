@@ -18,7 +18,7 @@ from dnslb.cli.init.probes.service_check_presets import (
     ServiceCheck,
 )
 from dnslb.cli.init.probes.web_probe import WebProber
-from dnslb.model.balancers.auto_checks import ANY_STATUS, AutoCheck
+from dnslb.model.balancers.auto_checks import AutoCheck
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
@@ -66,6 +66,17 @@ async def choose_check(
         warning = ". ".join(filter(None, (reason, check.warning)))
         return replace(check, warning=warning, is_usable=False)
     return check
+
+
+async def guess_service_path(
+    name: str, addresses: Sequence[str], port: int, check: ServiceCheck, prober: WebProber
+) -> ServiceCheck:
+    """Return the HTTP check ``check`` with a guessed health path, if one works."""
+    servers = _ServerGroup(
+        name, addresses[:PROBED_SERVERS_MAX], port, trust_store=prober.trust_store
+    )
+    http_check = replace(servers, is_tls=check.scheme == "https").http_check()
+    return await servers.refine_http_check(http_check, "", prober, may_guess=True)
 
 
 async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
@@ -172,10 +183,10 @@ class _ServerGroup:
                     return await self._refine_check(check, request)
                 # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
                 if _HTTP_STATUS_PATTERN.match(sample.data):
-                    return self._http_check()
+                    return self.http_check()
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
             if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
-                return self._http_check()
+                return self.http_check()
             mysql_samples = [sample for sample in samples if sample.login_result]
             if fallback := await self.find_by_greeting(mysql_samples):
                 return fallback
@@ -187,7 +198,7 @@ class _ServerGroup:
             return check
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
-            return self._http_check()
+            return self.http_check()
         return await self.confirm_check(catalog.ANY_RESPONSE_CHECK)
 
     async def _responds_to_http(self) -> bool:
@@ -215,7 +226,7 @@ class _ServerGroup:
             return await self.detect_dns() or check  # DNS over TCP: clients mostly use UDP
         return self.adapt_to_tls(check)
 
-    def _http_check(self) -> ServiceCheck:
+    def http_check(self) -> ServiceCheck:
         scheme = "https" if self.is_tls else "http"
         host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
         host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
@@ -223,19 +234,17 @@ class _ServerGroup:
         return replace(catalog.HTTP_CHECK, scheme=scheme, summary=summary, host_header=host)
 
     async def refine_http_check(
-        self, check: ServiceCheck, path: str, prober: WebProber
+        self, check: ServiceCheck, path: str, prober: WebProber, *, may_guess: bool = False
     ) -> ServiceCheck:
         """Return the HTTP check ``check`` with the request that best reaches the application."""
         results = await self.run(TCP_CHECK)
         up_servers = [ip for ip, r in zip(self.addresses, results, strict=True) if r.healthy]
         auto_check = AutoCheck("https" if check.scheme == "https" else "http", self.port)
         addresses = up_servers or self.addresses
-        result = await prober.find_app_check(check.host_header, auto_check, addresses, path)
-        result = result.as_single_request()
-        if result.options is not None:
-            return replace(check, path=result.options.path, expect=ANY_STATUS, app_check=result)
-        checked_path = result.health.path if result.health else path or "/"
-        check = replace(check, path=checked_path, app_check=result)
+        result = await prober.find_app_check(
+            check.host_header, auto_check, addresses, path, may_guess=may_guess
+        )
+        check = replace(check, path=result.path, app_check=replace(result, is_url=True))
         results = await self.run(check)
         if any(result.healthy for result in results):
             return check

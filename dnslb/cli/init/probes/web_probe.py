@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
@@ -11,9 +11,10 @@ import trio
 
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.application_check import ApplicationCheck
-from dnslb.cli.init.probes.application_client import RequestSender, SendError, status_of
+from dnslb.cli.init.probes.application_client import SendError, status_of
 from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
+from dnslb.cli.init.probes.trials import Trials
 from dnslb.model.balancers.auto_checks import (
     DEFAULT_PAGE_PATTERN,
     NO_SITE,
@@ -30,7 +31,7 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
-from dnslb.model.checks.http_options import HttpOptions, Method, SourcedValue
+from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, ProxyVersion
 from dnslb.net.concurrency import gather
 from dnslb.net.http.client import (
@@ -81,11 +82,9 @@ class WebProbeResult:
     site.
     """
     app_check: ApplicationCheck | None = None
-    """The requests that reach the application; None if no server returns a page."""
+    """The request that reaches the application; None if no server returns a page."""
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol that the servers expect, if any."""
-    path: str = ""
-    """The path that ``detections`` refers to, if the search replaced a front page that fails."""
     limiters: tuple[tuple[str, int], ...] = ()
     """The servers that have a rate limit or a ban, each with the status code of its rejections."""
 
@@ -104,14 +103,18 @@ class WebProber:
     """Probes servers over HTTP, HTTPS and TCP, with at most `CONCURRENCY_MAX` open connections.
 
     ``names_by_address`` maps each address to its DNS names, which are the allowed targets of
-    redirects.
+    redirects. The probers of one run must share ``trials``.
     """
 
     def __init__(
-        self, names_by_address: Mapping[str, Collection[str]], trust: TrustStore | None = None
+        self,
+        names_by_address: Mapping[str, Collection[str]],
+        trust: TrustStore | None = None,
+        trials: Trials | None = None,
     ) -> None:
         self._names_by_address = names_by_address
         self._trust = trust or TrustStore()
+        self._trials = trials or Trials()
         self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
         self._budget = OneOffBudget(self._limiter)
         # One lock per server, so that the searches for its names do not all hit it at once.
@@ -141,6 +144,12 @@ class WebProber:
         statuses = ((address, self._budget.limiter_status(address)) for address in addresses)
         return replace(result, limiters=tuple(pair for pair in statuses if pair[1]))
 
+    async def guess_path(self, name: str, result: WebProbeResult) -> WebProbeResult:
+        """Return the result of `probe` with a guessed health path, if one works."""
+        monitor = template_endpoint(name, result.detections[0].host).monitor
+        monitor = replace(monitor, proxy_protocol=result.proxy_protocol)
+        return await self._add_app_check(result, monitor, "", may_guess=True)
+
     async def _expects_proxy_header(self, endpoints: Sequence[EndpointSpec]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
 
@@ -165,43 +174,61 @@ class WebProber:
             search_result = await self._probe_rejecting_servers(endpoints, path, detections)
             return search_result or WebProbeResult(detections, auto_check)
         stale_hosts = await self._find_default_page_hosts(endpoints, detections, auto_check)
-        up_hosts = [result.host for result in healthy_results(auto_check.protocol, detections)]
-        hosts = [host for host in up_hosts if host not in stale_hosts]
-        app_check = await self._search(endpoints[0].monitor, auto_check, hosts or up_hosts, path)
-        if not hosts and (app_check.health or app_check.options):
-            stale_hosts = ()  # The default page was merely left in place beside the application.
-        return WebProbeResult(detections, auto_check, stale_hosts, app_check)
+        result = WebProbeResult(detections, auto_check, stale_hosts)
+        return await self._add_app_check(result, endpoints[0].monitor, path)
+
+    async def _add_app_check(
+        self, result: WebProbeResult, monitor: Monitor, path: str, *, may_guess: bool = False
+    ) -> WebProbeResult:
+        auto_check = result.auto_check
+        assert auto_check is not None
+        up_hosts = [r.host for r in healthy_results(auto_check.protocol, result.detections)]
+        hosts = [host for host in up_hosts if host not in result.lost]
+        app_check = await self._search(
+            monitor, auto_check, hosts or up_hosts, path, may_guess=may_guess
+        )
+        if not hosts and "path" in app_check.keys:
+            # The default page was merely left in place beside the application.
+            result = replace(result, lost=())
+        return replace(result, app_check=app_check)
 
     async def _probe_rejecting_servers(
         self, endpoints: Sequence[EndpointSpec], path: str, detections: Sequence[DetectionResult]
     ) -> WebProbeResult | None:
-        """Search servers that reject the requested page with a status such as 400.
+        """Search servers that reject the given path with a status such as 400.
 
         Returns None unless the search finds keys with which auto-detection succeeds.
         """
         undiagnosed = (result for result in detections if result.cause is None)
         rejections = [r for r in undiagnosed if (r.problem or r).status in BAD_REQUEST_CODES]
-        if not rejections:
+        if not (path and rejections):
             return None
         counts = Counter(result.protocol for result in rejections)
         protocol = max(counts, key=lambda candidate: (counts[candidate], candidate == "https"))
         hosts = [result.host for result in rejections if result.protocol == protocol]
         assumed_check = AutoCheck(protocol, HTTP_PORTS[protocol])
         app_check = await self._search(endpoints[0].monitor, assumed_check, hosts, path)
-        path = app_check.health.path if app_check.health else path or "/"
         statuses = app_check.expected_statuses or UP_RANGES
         retry_results = await self._run_detection(
-            [replace(s, monitor=replace(s.monitor, path=path, expect=statuses)) for s in endpoints]
+            [replace(s, monitor=replace(s.monitor, expect=statuses)) for s in endpoints]
         )
         if (auto_check := detect_check(retry_results)) is None or auto_check.protocol == "tcp":
             return None
-        return WebProbeResult(retry_results, auto_check, app_check=app_check, path=path)
+        return WebProbeResult(retry_results, auto_check, app_check=app_check)
 
     async def _search(
-        self, monitor: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
+        self,
+        monitor: Monitor,
+        auto_check: AutoCheck,
+        addresses: Sequence[str],
+        path: str,
+        *,
+        may_guess: bool = False,
     ) -> ApplicationCheck:
         host = monitor.host_header or monitor.host
-        return await self.find_app_check(host, auto_check, addresses, path, monitor.proxy_protocol)
+        return await self.find_app_check(
+            host, auto_check, addresses, path, monitor.proxy_protocol, may_guess=may_guess
+        )
 
     async def find_app_check(
         self,
@@ -210,8 +237,10 @@ class WebProber:
         addresses: Sequence[str],
         path: str = "",
         proxy_protocol: ProxyVersion = "",
+        *,
+        may_guess: bool = False,
     ) -> ApplicationCheck:
-        """Search the healthy servers of ``host`` for requests that reach the application.
+        """Search the healthy servers of ``host`` for a request that reaches the application.
 
         ``host`` is the Host header, which may include a port.
         """
@@ -219,20 +248,21 @@ class WebProber:
         send = partial(self._send_within_budget, partial(transport, auto_check, host))
         proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
         return await find_application_check(
-            send, addresses, path, host, proxy, self._budget.confirm_limiter
+            send, addresses, path, host, proxy, self._budget.confirm_limiter, may_guess=may_guess
         )
 
     async def _send_within_budget(
         self,
-        send: RequestSender,
+        send: Callable[[str, str, Mapping[str, str]], Awaitable[ClientResponse | SendError]],
         address: str,
-        method: Method,
         path: str,
-        headers: Mapping[str, str] = {},
+        *,
+        headers: Mapping[str, str],
+        is_trial: bool,
     ) -> ClientResponse | SendError:
         async def request(pace: Pace) -> ClientResponse | SendError:
             await pace()
-            return await send(address, method, path, headers)
+            return await send(address, path, headers)
 
         def tested_status(response: ClientResponse | SendError) -> int:
             """Leave 503 to the search, which chooses other settings for such a rate limit."""
@@ -240,16 +270,36 @@ class WebProber:
             return 0 if status == HTTPStatus.SERVICE_UNAVAILABLE else status
 
         async with self._locks_by_server[address]:
+            if is_trial:
+                response = await self._send_trial(address, request, status_of, is_guessed_path=True)
+                return response or "withheld"
             return await self._budget.send(address, request, tested_status) or "error"
+
+    async def _send_trial[T](
+        self,
+        address: str,
+        request: Callable[[Pace], Awaitable[T]],
+        status: Callable[[T], int],
+        *,
+        is_guessed_path: bool,
+    ) -> T | None:
+        """Return the response to a request that may be refused; None if it may not be sent."""
+
+        async def send_once() -> T:
+            # The budget repeats requests whose status it knows, which would repeat a refusal.
+            response = await self._budget.send(address, request, lambda _: 0)
+            assert response is not None, "init has no deadline"
+            return response
+
+        return await self._trials.send(address, send_once, status, is_guessed_path=is_guessed_path)
 
     async def _send_with_proxy_header(
         self,
         auto_check: AutoCheck,
         host: str,
         address: str,
-        method: Method,
         path: str,
-        headers: Mapping[str, str] = {},
+        headers: Mapping[str, str],
     ) -> ClientResponse | SendError:
         """Send one request with the prober's own client, which supports the PROXY protocol."""
         check_headers = tuple((name, SourcedValue(value, value)) for name, value in headers.items())
@@ -261,7 +311,7 @@ class WebProber:
             path,
             host_header=host,
             expect=(200, 599),
-            http=HttpOptions(method, check_headers, body="x"),
+            http=HttpOptions("GET", check_headers, body="x"),
             proxy_protocol="v2",
         )
         with trio.move_on_after(REQUEST_TIMEOUT_S):
@@ -277,9 +327,8 @@ class WebProber:
         auto_check: AutoCheck,
         host: str,
         address: str,
-        method: Method,
         path: str,
-        headers: Mapping[str, str] = {},
+        headers: Mapping[str, str],
     ) -> ClientResponse | SendError:
         """Send one request for ``host`` to ``address``, over a new connection as a check does."""
         client = HttpClient(self._trust.context() if auto_check.protocol == "https" else None)
@@ -288,7 +337,7 @@ class WebProber:
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
             name = host.partition(":")[0]
-            request = client.build_request(method, url, headers=headers, server_name=name)
+            request = client.build_request("GET", url, headers=headers, server_name=name)
             return await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.response or "error"
@@ -335,38 +384,43 @@ class WebProber:
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 
-        If all servers ignore the Host header, they may simply host a single site. In that case only
-        a web server's stock welcome page counts.
+        That is a page which the server also serves for an unrelated host name. If all servers do,
+        they may simply host a single site, so then only a web server's stock welcome page counts.
         """
         results = [result for result in detections if result.protocol == check.protocol]
         up_hosts = {result.host for result in results if result.serves_page}
-        pages_by_host: dict[str, bytes | None] = {}
+        monitors = [expand_check(e, check)[0].monitor for e in endpoints if e.address in up_hosts]
+        pages = await gather(monitors, self._fetch_own_page)
+        stock_hosts = {
+            monitor.host
+            for monitor, page in zip(monitors, pages, strict=True)
+            if page is not None and _DEFAULT_PAGE_REGEX.search(page)
+        }
+        stale_hosts = {result.host for result in results if result.problem == NO_SITE}
+        # If all have the website's page, save the trials for guessing a health path.
+        if stock_hosts or len(set(pages)) > 1:
+            verdicts = await gather(
+                list(zip(monitors, pages, strict=True)), lambda pair: self._ignores_host(*pair)
+            )
+            hosts = {m.host for m, ignores in zip(monitors, verdicts, strict=True) if ignores}
+            stale_hosts |= hosts if False in verdicts else hosts & stock_hosts
+        return tuple(sorted(stale_hosts))
 
-        async def fetch_page(monitor: Monitor) -> None:
-            pages_by_host[monitor.host] = await self._fetch_catch_all_page(monitor)
+    async def _fetch_own_page(self, monitor: Monitor) -> bytes | None:
+        """Return the page that a server has for the website; None unless its status is 200."""
+        request = partial(self._fetch_page, _page_request(monitor, monitor.host_header))
+        page = await self._budget.send(monitor.host, request, lambda page: page[0])
+        return page[1] if page is not None and page[0] == HTTPStatus.OK else None
 
-        async with trio.open_nursery() as nursery:
-            for endpoint in endpoints:
-                if endpoint.address in up_hosts:
-                    nursery.start_soon(fetch_page, expand_check(endpoint, check)[0].monitor)
-        pages = {host: page for host, page in pages_by_host.items() if page is not None}
-        if len(pages) == len(pages_by_host):
-            pages = {host: page for host, page in pages.items() if _DEFAULT_PAGE_REGEX.search(page)}
-        no_site_hosts = {result.host for result in results if result.problem == NO_SITE}
-        return tuple(sorted(no_site_hosts.union(pages)))
-
-    async def _fetch_catch_all_page(self, monitor: Monitor) -> bytes | None:
-        """Return a server's page if it also serves that page for a nonexistent host, else None."""
-        options = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
-        pages = []
-        for host in (monitor.host_header, NONEXISTENT_HOST):
-            probe = replace(monitor, host_header=host, http=options, expect=OK_RANGES)
-            request = partial(self._fetch_page, probe)
-            page = await self._budget.send(probe.host, request, lambda page: page[0])
-            if page is None or page[0] != HTTPStatus.OK:
-                return None
-            pages.append(page[1])
-        return pages[0] if pages[0] == pages[1] else None
+    async def _ignores_host(self, monitor: Monitor, own_page: bytes | None) -> bool | None:
+        """Return whether a server has ``own_page`` for any host; None if it may not be asked."""
+        if own_page is None:
+            return False
+        request = partial(self._fetch_page, _page_request(monitor, NONEXISTENT_HOST))
+        page = await self._send_trial(
+            monitor.host, request, lambda page: page[0], is_guessed_path=False
+        )
+        return None if page is None else page == (HTTPStatus.OK, own_page)
 
     async def _fetch_page(self, monitor: Monitor, pace: Pace) -> tuple[int, bytes]:
         """Return the status code and the body of a response; 0 as the status if there is none."""
@@ -394,3 +448,9 @@ class WebProber:
                     nursery.start_soon(count_if_open, address, port)
         best_port = max(COMMON_PORTS, key=lambda port: counts[port])  # ties go to the earlier port
         return best_port if counts[best_port] else 0
+
+
+def _page_request(monitor: Monitor, host: str | None) -> Monitor:
+    """Return a monitor that reads the page for ``host``, over the website's own TLS session."""
+    options = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
+    return replace(monitor, host_header=host, http=options, expect=OK_RANGES)

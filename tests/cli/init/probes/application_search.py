@@ -1,7 +1,8 @@
 """Runs the search for an application check, and renders its findings."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import NamedTuple
+from functools import partial
 
 import trio
 import trio.testing
@@ -9,7 +10,7 @@ import trio.testing
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings, findings_of
 from dnslb.cli.init.probes.application_check import ApplicationCheck
-from dnslb.cli.init.probes.application_client import RequestSender
+from dnslb.cli.init.probes.application_client import SendError
 from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
@@ -20,41 +21,40 @@ from dnslb.model.balancers.auto_checks import (
     expand_check,
     template_endpoint,
 )
+from dnslb.net.http.cache_busting import with_unique_query
+from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks.web import http
 
 A, B = "127.0.0.1", "127.0.0.2"
 
 
-class CheckPaths(NamedTuple):
-    path: str = ""
-    options_path: str = ""
+def find_check(
+    auto_check: AutoCheck, layout: str, path: str = "", *, may_guess: bool = False
+) -> ApplicationCheck:
+    find = partial(WebProber({}).find_app_check, may_guess=may_guess)
+    return trio.run(find, layout, auto_check, [A, B], path)
 
 
-def paths_of(check: ApplicationCheck) -> CheckPaths:
-    return CheckPaths(
-        *(exchange.path if exchange else "" for exchange in (check.health, check.options))
-    )
+def is_healthy(auto_check: AutoCheck, layout: str, check: ApplicationCheck) -> bool:
+    """Run the HTTP check that the daemon sends with the keys of ``check``."""
+    endpoints = expand_check(template_endpoint(layout, B, check.path), auto_check)
+    (monitor,) = (e.monitor for e in endpoints if e.monitor.protocol == "http")
+    path = with_unique_query("/") if check.has_changing_query else check.path
+    return bool(trio.run(http.check, replace(monitor, port=auto_check.port, path=path)).healthy)
 
 
-def find_check(auto_check: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
-    return trio.run(WebProber({}).find_app_check, layout, auto_check, [A, B], path)
+def simulate_search(
+    respond: Callable[[str, str], Awaitable[ClientResponse | SendError]],
+    *servers: str,
+    path: str = "",
+) -> ApplicationCheck:
+    """Search servers that never withhold a guess. ``respond`` takes the server and the path."""
 
+    async def send(server: str, path: str, /, **_: object) -> ClientResponse | SendError:
+        return await respond(server, path)
 
-def is_healthy(auto_check: AutoCheck, layout: str, paths: CheckPaths) -> bool:
-    """Run the HTTP checks that the daemon derives from ``paths``."""
-    template = template_endpoint(layout, B, paths.path or "/")
-    monitors = [
-        endpoint.monitor for endpoint in expand_check(template, auto_check, paths.options_path)
-    ]
-    http_monitors = [
-        replace(monitor, port=auto_check.port) for monitor in monitors if monitor.protocol == "http"
-    ]
-    return all(trio.run(http.check, monitor).healthy for monitor in http_monitors)
-
-
-def simulate_search(send: RequestSender, *servers: str) -> ApplicationCheck:
-    clock = trio.testing.MockClock(autojump_threshold=0)
-    return trio.run(find_application_check, send, servers, clock=clock)
+    find = partial(find_application_check, send, servers, path, "example.org", may_guess=True)
+    return trio.run(find, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
 ADDRESS = "192.0.2.1"

@@ -5,10 +5,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.init.probes.app_path_candidates import (
+    api_prefixes,
     is_safe_prefix,
-    quoted_file_paths,
-    ranked_prefixes,
-    read_only_scripts,
     referenced_paths,
     source_files,
 )
@@ -18,25 +16,25 @@ HOST = "www.example.org"
 
 
 def page_prefixes(page: str) -> list[str]:
-    return ranked_prefixes(referenced_paths(page.encode(), HOST, "/"))
+    return api_prefixes(referenced_paths(page.encode(), HOST, "/"))
 
 
-def test_prefixes_of_an_api_come_before_pages_and_assets() -> None:
+def test_only_the_prefixes_of_an_api_are_candidates() -> None:
     page = """<img src=/img/a.png><a href="forum/">x</a><form action="/search.php">
     <script>fetch("https://www.example.org/api/v1/items?all")</script>"""
-    assert page_prefixes(page) == ["/api/", "/api/v1/", "/forum/", "/search.php", "/img/"]
+    assert page_prefixes(page) == ["/api/", "/api/v1/"]
 
 
 @pytest.mark.parametrize(
     "link",
     [
-        "/logout",
-        "/Sign-Out/",
-        "/delete/7",
-        "/sendmail.php",
-        "/?token=abc",
-        "/3f2a9c1b7d/",
-        "/main.3f2a.js",
+        "/logout/api/",
+        "/Sign-Out/api/",
+        "/delete/api/7",
+        "/api.php",
+        "/?token=/api/",
+        "/3f2a9c1b7d/api/",
+        "/app.3f2a.js",
         "//example.net/api/",
         "https://www.example.org:8443/api/",
         "http://[broken/",
@@ -48,7 +46,7 @@ def test_link_that_acts_may_change_or_leaves_the_site_gives_no_prefix(link: str)
 
 
 def test_single_article_or_operation_is_not_a_prefix() -> None:
-    assert page_prefixes('<a href="/blog/hello"><a href="/user/leave">') == ["/blog/", "/user/"]
+    assert page_prefixes('<a href="/api/hello"><a href="/app/leave">') == ["/api/", "/app/"]
 
 
 def test_own_scripts_are_read_before_libraries() -> None:
@@ -56,15 +54,9 @@ def test_own_scripts_are_read_before_libraries() -> None:
     assert source_files(paths) == ["/main.js", "/manifest.json", "/vendor.js"]
 
 
-def test_only_scripts_of_this_site_that_seem_to_read_are_candidates() -> None:
-    body = b"""["contact.php", "reset/status.php", "//example.net/ping.php", 'getIP.php?a']"""
-    file_paths = quoted_file_paths(body, HOST, ["/", "/js/worker.js"])
-    assert read_only_scripts(file_paths) == ["/getIP.php", "/js/getIP.php"]
-
-
 def test_proxied_script_or_action_is_not_requested() -> None:
     paths = ["/shop/", "/index.php", "/contact.php", "/hooks/"]
-    assert list(filter(is_safe_prefix, paths)) == ["/shop/", "/index.php"]
+    assert list(filter(is_safe_prefix, paths)) == ["/shop/"]
 
 
 NGINX_CONFIG = """\

@@ -3,94 +3,68 @@
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 import trio
-import trio.testing
 
 from dnslb.cli.init.probes import service_probe
 from dnslb.cli.init.probes.application_check import ApplicationCheck
-from dnslb.cli.init.probes.application_client import REQUESTS_MAX, SendError
-from dnslb.cli.init.probes.application_search import find_application_check
-from dnslb.cli.init.probes.proxied_paths import ProxyConfig
-from dnslb.cli.init.probes.service_probe import choose_check
+from dnslb.cli.init.probes.application_client import SendError
+from dnslb.cli.init.probes.application_search import GUESSES_MAX
+from dnslb.cli.init.probes.service_probe import choose_check, guess_service_path
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.model.balancers.auto_checks import AutoCheck
-from dnslb.model.checks.http_options import Method
 from dnslb.model.checks.monitor import HTTP_PORTS
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     A,
     B,
-    CheckPaths,
     describe_application_check,
     find_check,
     is_healthy,
     make_surveyed_name,
-    paths_of,
     simulate_search,
     warnings_of,
 )
 from tests.doubles.nginx import free_ports, running_nginx
 
 PROXY = "proxy_pass http://app; proxy_set_header Host $host;"
-CACHE_CONFIG = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
+CACHE_CONFIG = (
+    f"{PROXY} proxy_cache pages; proxy_cache_valid any 1h; proxy_cache_key $host$request_uri;"
+    "add_header X-Cache $upstream_cache_status;"
+)
 SPA_CONFIG = "location / { try_files $uri /index.html; }"
+FRONT_FILE_CONFIG = "location = /index.html {} location = / {}"
 LAYOUTS = {
     # name: nginx's locations, the application's health path
     "proxy": (f"location / {{ {PROXY} }}", "/healthz"),
     "cache": (f"location / {{ {CACHE_CONFIG} }}", "/health"),
-    "cache-without-health": (f"location / {{ {CACHE_CONFIG} }}", ""),
-    "front-page-file": (
-        f"location = /index.html {{}} location = / {{}} location / {{ {PROXY} }}",
-        "/up",
-    ),
+    "front-page-file": (f"{FRONT_FILE_CONFIG} location / {{ {PROXY} }}", "/health"),
+    "second-guess": (f"{FRONT_FILE_CONFIG} location / {{ {PROXY} }}", "/api/health"),
     "single-page": (f"{SPA_CONFIG} location /api/ {{ {PROXY} }}", "/api/health"),
     "single-page-without-health": (f"{SPA_CONFIG} location /api/ {{ {PROXY} }}", ""),
     "fixed-health": (
-        f"location = /health {{ return 200 ok; }} location / {{ {CACHE_CONFIG} }}",
-        "",
+        f"{SPA_CONFIG} location = /health {{ return 200 ok; }} location = /up {{ {PROXY} }}",
+        "/up",
     ),
     "static": ("", ""),
     "static-with-error-page": ("error_page 404 405 /index.html;", ""),
     "fixed-response": ("return 200 hello;", ""),
-    "fixed-404": ("location = /index.html {} location = / {} location / { return 404 no; }", ""),
-    "prefix-in-page": (f"index blog.html; location /comments {{ {PROXY} }}", ""),
+    "fixed-404": (f"{FRONT_FILE_CONFIG} location / {{ return 404 no; }}", ""),
+    "redirect": ("return 301 http://www.example.net$request_uri;", ""),
     "prefix-in-script": (f"index app.html; location /shop/v3/ {{ {PROXY} }}", "/shop/v3/health"),
-    "well-known": (
-        f"location = /.well-known/caldav {{ return 301 /dav/; }} location /dav/ {{ {PROXY} }}",
-        "",
-    ),
-    "cors-with-query-cache": (
-        (
-            "if ($request_method = OPTIONS) { return 204; }"
-            f"location / {{ {CACHE_CONFIG.replace('$uri', '$request_uri')}"
-            " add_header X-Cache $upstream_cache_status; }"
-        ),
-        "",
-    ),
-    "script-in-worker": (
-        f"index meter.html; location = /backend/empty.php {{ {PROXY} }}",
-        "/backend/empty.php",
-    ),
-    "rpc": (
-        f"location /api/ {{ if ($request_method = OPTIONS) {{ return 204; }} {PROXY} }}",
-        "",
-    ),
-    "bad-request": (f"location / {{ {CACHE_CONFIG} }}", "/healthcheck"),
+    "rpc": (f"location /api/ {{ {PROXY} }}", ""),
     "unknown-host": ("return 400 unknown;", ""),
-    "default-page": (f"index welcome.html; location /api/ {{ {PROXY} }}", "/api/health"),
+    "default-page": (
+        f"index welcome.html; location / {{}} location /health {{{PROXY}}}",
+        "/health",
+    ),
     "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
     "login-with-exempt-path": (
-        f"auth_basic x; auth_basic_user_file none; location = /up {{ auth_basic off; {PROXY} }}",
-        "/up",
-    ),
-    "file-without-etag": (
-        f"etag off; add_header Cache-Control no-store; {SPA_CONFIG} location /readyz {{{PROXY}}}",
-        "/readyz",
+        f"auth_basic x; auth_basic_user_file none; location /health {{ auth_basic off; {PROXY} }}",
+        "/health",
     ),
 }
 
@@ -104,12 +78,8 @@ class ApplicationHandler(BaseHTTPRequestHandler):
         host = self.headers["Host"].partition(":")[0]
         if host in self.stopped_hosts:
             return
-        status = 404
         self.path = self.path.partition("?")[0]
-        if self.path in ("/", LAYOUTS[host][1]):
-            status = 200 if self.command == "GET" or host == "file-without-etag" else 405
-        if host in ("rpc", "bad-request") and self.path != LAYOUTS[host][1]:
-            status = 400
+        status = 400 if host == "rpc" else 200 if self.path in ("/", LAYOUTS[host][1]) else 404
         # The front page is larger than what the search reads.
         body = f"{status} {self.path}".encode() * (20_000 if self.path == "/" else 1)
         self.send_response(status)
@@ -117,9 +87,6 @@ class ApplicationHandler(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
-
-    def do_OPTIONS(self) -> None:
-        self.do_GET()
 
     def log_message(self, *arguments: object) -> None:
         pass
@@ -130,13 +97,9 @@ def auto_check(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     directory = tmp_path_factory.mktemp("nginx")
     (directory / "html").mkdir()
     (directory / "html/index.html").write_text("<title>Shop</title>")
-    (directory / "html/blog.html").write_text('<script src="/comments/js/embed.js"></script>')
     (directory / "html/app.html").write_text('<script src="app.3f2a.js"></script>')
     (directory / "html/app.3f2a.js").write_text(" " * 100_000 + "fetch(`/shop/v3/items/${id}`)")
     (directory / "html/welcome.html").write_text("<title>Welcome to nginx!</title>")
-    (directory / "html/meter.html").write_text('<script src="meter.js"></script>')
-    (directory / "html/meter.js").write_text('new Worker("worker.js?r=" + r)')
-    (directory / "html/worker.js").write_text('urls = ["mail.php", "backend/empty.php"]')
     (port,) = free_ports(1)
     with ThreadingHTTPServer((A, 0), ApplicationHandler) as app_server:
         threading.Thread(target=app_server.serve_forever, args=(0.01,)).start()
@@ -156,52 +119,65 @@ def auto_check(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("layout", "paths"),
+    ("layout", "keys"),
     [
-        ("proxy", CheckPaths("/healthz", "/healthz")),
-        ("cache", CheckPaths("/health", "/health")),
-        ("cache-without-health", CheckPaths("", "/")),
-        ("front-page-file", CheckPaths("/up", "/up")),
-        ("single-page", CheckPaths("/api/health", "/api/health")),
-        ("single-page-without-health", CheckPaths("", "/api/dnslb-check")),
-        ("fixed-health", CheckPaths("", "/")),
-        ("prefix-in-page", CheckPaths("", "/comments/")),
-        ("prefix-in-script", CheckPaths("/shop/v3/health", "/shop/v3/health")),
-        ("script-in-worker", CheckPaths("", "/backend/empty.php")),
-        ("well-known", CheckPaths("", "/dav/")),
-        ("cors-with-query-cache", CheckPaths("/?dnslb-unique")),
-        ("login-with-exempt-path", CheckPaths("/up", "/up")),
-        ("file-without-etag", CheckPaths("/readyz")),
+        ("proxy", {}),
+        ("cache", {}),
+        ("front-page-file", {"path": "/health"}),
+        ("single-page", {"path": "/api/health"}),
+        ("fixed-health", {"path": "/up"}),
+        ("prefix-in-script", {"path": "/shop/v3/health"}),
+        ("login-with-exempt-path", {"path": "/health"}),
     ],
 )
 def test_chosen_check_passes_until_the_application_stops(
-    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, paths: CheckPaths
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: dict[str, str]
 ) -> None:
-    check = find_check(auto_check, layout)
-    assert paths_of(check) == paths
-    # In that layout, the only forwarded page ignores the method, as a fixed response does.
-    assert bool(warnings_of(make_surveyed_name(check))) == (layout == "file-without-etag")
-    assert is_healthy(auto_check, layout, paths)
+    check = find_check(auto_check, layout, may_guess=True)
+    assert check.keys == keys
+    assert not warnings_of(make_surveyed_name(check))
+    assert is_healthy(auto_check, layout, check)
     monkeypatch.setattr(ApplicationHandler, "stopped_hosts", {layout})
-    assert not is_healthy(auto_check, layout, paths)
-    assert is_healthy(auto_check, layout, CheckPaths()) == (layout != "proxy"), (
-        "GET / alone misses it"
-    )
+    assert not is_healthy(auto_check, layout, check)
+    assert is_healthy(auto_check, layout, ApplicationCheck()) == bool(keys), "/ alone misses it"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
+    ("layout", "text"),
+    [
+        ("static", "stopped guessing"),
+        ("static-with-error-page", "stopped guessing"),
+        ("single-page-without-health", "stopped guessing"),
+        ("fixed-404", "stopped guessing"),
+        ("redirect", "Only the web server is checked"),
+        ("fixed-response", "may come from the web server itself"),
+        ("login", "set user and password"),
+    ],
 )
 def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
-    auto_check: AutoCheck, layout: str
+    auto_check: AutoCheck, layout: str, text: str
+) -> None:
+    check = find_check(auto_check, layout, may_guess=True)
+    assert check.keys == {}
+    (warning,) = warnings_of(make_surveyed_name(check))
+    assert text in warning
+
+
+@pytest.mark.parametrize(("layout", "is_offered"), [("single-page", True), ("redirect", False)])
+def test_guessing_is_offered_where_it_may_help(
+    auto_check: AutoCheck, layout: str, is_offered: bool
 ) -> None:
     check = find_check(auto_check, layout)
-    assert paths_of(check) == CheckPaths()
-    text = describe_application_check(check)
-    assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
-    assert len(warnings_of(make_surveyed_name(check))) == 1
-    assert ("set user and password" in text) == (layout == "login")
+    assert check.keys == {}
+    assert make_surveyed_name(check).needs_health_path == is_offered
+    assert ("--guess-paths" in describe_application_check(check)) == is_offered
+
+
+def test_path_that_cannot_be_tried_on_all_servers_is_only_suggested(auto_check: AutoCheck) -> None:
+    check = find_check(auto_check, "second-guess", may_guess=True)
+    assert check.keys == {}
+    assert "GET /api/health works on one server, but" in describe_application_check(check)
 
 
 STATUS_RANGES_WITH_400 = [200, 299, 400, 400, 401, 401, 429, 429]
@@ -211,11 +187,10 @@ STATUS_RANGES_WITH_400 = [200, 299, 400, 400, 401, 401, 429, 429]
 @pytest.mark.parametrize(
     ("layout", "path", "expected_settings"),
     [
-        ("bad-request", "", {"path": "/healthcheck", "options-path": "/healthcheck"}),
-        ("default-page", "", {"path": "/api/health", "options-path": "/api/health"}),
-        ("rpc", "", {"path": "/api/?dnslb-unique", "expect": STATUS_RANGES_WITH_400}),
+        ("default-page", "", {"path": "/health"}),
         ("rpc", "/api/", {"path": "/api/", "expect": STATUS_RANGES_WITH_400}),
         ("unknown-host", "", {}),
+        ("unknown-host", "/api/", {}),
     ],
 )
 def test_search_continues_if_the_requested_page_does_not_work(
@@ -231,7 +206,8 @@ def test_search_continues_if_the_requested_page_does_not_work(
     async def probe() -> WebProbeResult:
         prober = WebProber({A: [layout], B: [layout]})
         await prober.load_ca_certificates()
-        return await prober.probe(layout, [A, B], path)
+        result = await prober.probe(layout, [A, B], path)
+        return await prober.guess_path(layout, result) if layout == "default-page" else result
 
     result = trio.run(probe)
     assert result.settings == expected_settings
@@ -247,27 +223,33 @@ def test_login_is_reported_with_advice_that_ends_it(auto_check: AutoCheck, path:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("layout", "given_path", "path", "method"),
-    [
-        ("single-page", "", "/api/health", None),
-        ("prefix-in-script", "", "/shop/v3/health", "OPTIONS"),
-        ("cache", "", "/health", "OPTIONS"),
-        ("proxy", "/healthz", "/healthz", None),
-    ],
-)
 async def test_site_on_another_port_is_searched_in_the_same_way(
-    auto_check: AutoCheck,
-    monkeypatch: pytest.MonkeyPatch,
-    layout: str,
-    given_path: str,
-    path: str,
-    method: str | None,
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
-    check = await choose_check(layout, [A, B], auto_check.port, given_path, WebProber({}))
-    assert check.url(A, auto_check.port) == f"http://{A}:{auto_check.port}{path}"
-    assert check.settings.get("method") == method
+    port, prober = auto_check.port, WebProber({})
+    check = await choose_check("single-page", [A, B], port, "", prober)
+    assert check.url(A, port) == f"http://{A}:{port}/"
+    check = await guess_service_path("single-page", [A, B], port, check, prober)
+    assert check.url(A, port) == f"http://{A}:{port}/api/health"
+
+
+@pytest.mark.slow
+async def test_cache_gets_a_warning_only_if_the_check_is_sent_as_written(
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
+    prober = WebProber({})
+    front_page = await prober.find_app_check("cache", auto_check, [A])
+    assert not warnings_of(make_surveyed_name(front_page))
+    assert "does not ignore the query string" in describe_application_check(front_page)
+
+    given_path = await prober.find_app_check("cache", auto_check, [A], "/health")
+    url = (await choose_check("cache", [A], auto_check.port, "", prober)).app_check
+    for check in (given_path, url):
+        assert check is not None
+        (warning,) = warnings_of(make_surveyed_name(check))
+        assert "Exclude this path from caching" in warning
 
 
 async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
@@ -279,24 +261,23 @@ async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
     assert "GET /helth fails on every server" in check.warning
 
 
-def test_report_names_the_requests_and_claims_nothing_without_evidence(
+def test_report_names_the_request_and_claims_nothing_without_evidence(
     auto_check: AutoCheck,
 ) -> None:
-    text = describe_application_check(find_check(auto_check, "cache"))
-    assert "sends GET /health (returns 200, text/html), and OPTIONS /health (returns 405" in text
+    text = describe_application_check(find_check(auto_check, "single-page", may_guess=True))
+    assert "sends GET /api/health (returns 200, text/html)" in text
     assert "application" not in text
 
 
 @pytest.mark.parametrize(
     ("layout", "warning"),
-    [("single-page", "by a static file"), ("fixed-health", "same response to every HTTP method")],
+    [("single-page", "it answers /health itself"), ("fixed-health", "from the web server itself")],
 )
-def test_given_path_that_misses_the_application_is_reported(
+def test_given_path_that_misses_the_application_is_reported_and_kept(
     auto_check: AutoCheck, layout: str, warning: str
 ) -> None:
-    check = find_check(auto_check, layout, "/health")
-    assert check.health is None
-    assert check.options is not None
+    check = find_check(auto_check, layout, "/health", may_guess=True)
+    assert check.path == "/health"
     assert warning in describe_application_check(check)
 
 
@@ -304,34 +285,26 @@ def test_given_path_that_misses_the_application_is_reported(
 
 
 def make_response(status: int, body: str = "") -> ClientResponse:
-    return ClientResponse(status, {"content-type": "text/plain"}, body.encode())
+    return ClientResponse(status, {"content-type": "text/plain", "date": "x"}, body.encode())
 
 
-def app_response(method: Method, path: str) -> ClientResponse:
-    if path not in ("/", "/health"):
-        return make_response(404, "unknown")
-    return make_response(200, path) if method == "GET" else make_response(405)
+def site_response(path: str) -> ClientResponse:
+    """Respond as a website with a static front page and a health path."""
+    if path == "/":
+        return make_response(200, "<title>Index of /</title>")
+    return make_response(200, "ok") if path == "/health" else make_response(404, "unknown")
 
 
-@pytest.mark.parametrize("status", [404, 403, 500, 503])
-def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int) -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
-        should_fail = (server, method, path) == (B, "GET", "/health")
-        return make_response(status) if should_fail else app_response(method, path)
-
-    assert paths_of(simulate_search(send, A, B)) == CheckPaths("", "/")
-
-
-@pytest.mark.parametrize("response", [make_response(500), make_response(503), "error", "timeout"])
-def test_options_is_not_chosen_if_one_working_server_rejects_it(
+@pytest.mark.parametrize("response", [*map(make_response, (404, 403, 500)), "error"])
+def test_health_path_that_fails_on_one_working_server_is_not_chosen(
     response: ClientResponse | SendError,
 ) -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
-        return response if (server, method) == (B, "OPTIONS") else app_response(method, path)
+    async def respond(server: str, path: str) -> ClientResponse | SendError:
+        return response if (server, path) == (B, "/health") else site_response(path)
 
-    check = simulate_search(send, A, B)
-    assert paths_of(check) == CheckPaths("/health")
-    assert "no cache stores /health" in describe_application_check(check)
+    check = simulate_search(respond, A, B)
+    assert check.keys == {}
+    assert "The servers respond differently" in describe_application_check(check)
 
 
 @pytest.mark.parametrize("outage_response", [make_response(502), make_response(503), "timeout"])
@@ -339,104 +312,59 @@ def test_options_is_not_chosen_if_one_working_server_rejects_it(
 def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
     outage_response: ClientResponse | SendError, down_server: str
 ) -> None:
-    request_counts: Counter[str] = Counter()
+    async def respond(server: str, path: str) -> ClientResponse | SendError:
+        if server != down_server or path == "/":
+            return site_response(path)
+        await trio.sleep(5 if outage_response == "timeout" else 0)
+        return outage_response
 
-    async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
-        request_counts[server] += 1
-        await trio.sleep(5 if server == down_server and outage_response == "timeout" else 0)
-        is_cached = (method, path) == ("GET", "/")
-        return (
-            outage_response
-            if server == down_server and not is_cached
-            else app_response(method, path)
-        )
-
-    check = simulate_search(send, A, B)
-    assert paths_of(check) == CheckPaths("/health", "/health")
-    assert f"not responding on {down_server}" in describe_application_check(check)
-    assert max(request_counts.values()) <= REQUESTS_MAX
+    check = simulate_search(respond, A, B)
+    assert check.keys == {"path": "/health"}
+    assert f"GET /health fails on {down_server}," in describe_application_check(check)
 
 
-@pytest.mark.parametrize(
-    ("status", "paths"), [(503, CheckPaths("/health")), (429, CheckPaths("/health", "/health"))]
-)
-def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(
-    status: int, paths: CheckPaths
+@pytest.mark.parametrize(("status", "keys"), [(503, {"rise": 1, "hold": False}), (429, {})])
+def test_extra_requests_are_turned_off_if_a_rate_limit_would_fail_them(
+    status: int, keys: dict[str, object]
 ) -> None:
     accept_times = [-1.0e9]
 
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
+    async def respond(server: str, path: str) -> ClientResponse:
         if trio.current_time() < accept_times[-1] + 1:
             return make_response(status)
         accept_times.append(trio.current_time())
-        return app_response(method, path)
+        return site_response(path)
 
-    check = simulate_search(send, A)
-    assert paths_of(check) == paths
-    assert check.is_rate_limited == (status == 503)
-    assert ("would then return status 503" in describe_application_check(check)) == (status == 503)
+    assert simulate_search(respond, A).keys == {"path": "/health"} | keys
 
 
-@pytest.mark.parametrize(
-    ("health_path", "paths", "unchecked_path"),
-    [
-        ("/api/health", CheckPaths("/api/health", "/"), "/api"),
-        ("", CheckPaths("", "/api/dnslb-check"), "/"),
-    ],
-)
-def test_pages_and_api_of_separate_upstreams_are_both_checked(
-    health_path: str, paths: CheckPaths, unchecked_path: str
-) -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
-        status = 404 if path not in ("/", health_path) else 405 if method == "OPTIONS" else 200
-        return ClientResponse(status, {"server": "nginx"}, path.encode())
+def test_page_with_many_links_gets_a_limited_number_of_guesses() -> None:
+    request_counts: Counter[str] = Counter()
+    links = "".join(f'"/api/v{number}/items" ' for number in range(50))
 
-    check = trio.run(
-        find_application_check, send, [A], "", "", ProxyConfig({"/": "pages", "/api": "api"})
-    )
-    assert (paths_of(check), check.unchecked_routes) == (paths, ())
-    assert check.as_single_request().unchecked_routes == (unchecked_path,)
+    async def respond(server: str, path: str) -> ClientResponse:
+        request_counts[server] += 1
+        return make_response(200, f"<title>Index of /</title>{links}")
+
+    assert simulate_search(respond, A, B).keys == {}
+    assert request_counts == {A: 1 + GUESSES_MAX}
 
 
 def test_search_ends_in_time_when_every_response_is_slow() -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
+    async def respond(server: str, path: str) -> ClientResponse:
         await trio.sleep(4.9)
-        return make_response(404)
+        return site_response("/")
 
-    assert simulate_search(send, A) == ApplicationCheck(failure="unfinished", front_status=404)
-
-
-def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:
-    cached_urls: set[str] = set()
-
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
-        page_response = app_response("GET", path.partition("?")[0])
-        varnish_ids = "2 1" if server + path in cached_urls else "1"
-        cached_urls.add(server + path)
-        return replace(page_response, headers={"x-varnish": varnish_ids})
-
-    assert simulate_search(send, A, B).keys == {"path": "/?dnslb-unique"}
-
-
-def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
-        return make_response(
-            404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>"
-        )
-
-    check = simulate_search(send, A)
-    assert paths_of(check) == CheckPaths("", "/api/dnslb-check")
-    assert "may be a fixed one of the web server" in describe_application_check(check)
+    assert simulate_search(respond, A).failure == "unfinished"
 
 
 def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse:
-        if (method, path) == ("GET", "/dav/"):
-            return ClientResponse(302, {"location": ".web"}, b"")
-        return make_response(204 if method == "OPTIONS" else 200, path * (method == "GET"))
+    async def respond(server: str, path: str) -> ClientResponse:
+        if path == "/dav/":
+            return ClientResponse(302, {"location": ".web", "date": "x"}, b"")
+        return make_response(200, path)
 
-    check = trio.run(find_application_check, send, [A], "/dav/", "example.org")
-    text = describe_application_check(check)
+    text = describe_application_check(simulate_search(respond, A, path="/dav/"))
     assert "GET /dav/ (returns 302" in text
     assert "set the check's path" not in text
 
@@ -448,18 +376,17 @@ def test_search_sends_the_proxy_header_if_the_server_expects_it(
     port, closed_port = free_ports(2)
     monkeypatch.setitem(HTTP_PORTS, "http", port)
     monkeypatch.setitem(HTTP_PORTS, "https", closed_port)
-    proxy_directives = f"proxy_pass http://{A}:{auto_check.port}; proxy_set_header Host proxy;"
+    proxy_directives = (
+        f"proxy_pass http://{A}:{auto_check.port}; proxy_set_header Host single-page;"
+    )
     config = f"server {{ listen {A}:{port} proxy_protocol; location / {{ {proxy_directives} }} }}"
 
     async def probe() -> dict[str, object]:
         prober = WebProber({A: ["example.org"]})
         await prober.load_ca_certificates()
-        return (await prober.probe("example.org", [A])).settings
+        result = await prober.probe("example.org", [A])
+        return (await prober.guess_path("example.org", result)).settings
 
     with running_nginx(tmp_path, config):
         check_settings = trio.run(probe)
-    assert check_settings == {
-        "path": "/healthz",
-        "options-path": "/healthz",
-        "proxy-protocol": True,
-    }
+    assert check_settings == {"path": "/api/health", "proxy-protocol": True}

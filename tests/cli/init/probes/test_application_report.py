@@ -8,7 +8,6 @@ from dnslb.cli.init.findings import print_findings
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange
 from dnslb.cli.init.probes.proxied_paths import ProxyConfig
 from dnslb.cli.init.render import render_config
-from dnslb.model.checks.http_options import Method
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     describe_application_check,
@@ -19,40 +18,31 @@ from tests.cli.init.probes.application_search import (
 PHP_HEADERS = {"x-powered-by": "PHP/8.2"}
 
 
-def make_exchange(method: Method, headers: dict[str, str]) -> Exchange:
-    return Exchange(method, "/", ClientResponse(200, headers, b""))
+def make_exchange(headers: dict[str, str], status: int = 200) -> Exchange:
+    return Exchange("/", ClientResponse(status, headers, b""))
 
 
-def test_report_notes_that_a_missing_front_page_counts_as_healthy():
-    options_exchange = make_exchange("OPTIONS", {})
-    for status in (200, 404):
-        report = describe_application_check(
-            ApplicationCheck(options=options_exchange, front_status=status)
-        )
-        assert ("The front page returns 404" in report) == (status == 404)
+@pytest.mark.parametrize("status", [200, 404])
+def test_report_notes_that_a_missing_front_page_counts_as_healthy(status):
+    check = ApplicationCheck(make_exchange({}, status), front_status=status)
+    assert ("The front page returns 404" in describe_application_check(check)) == (status == 404)
 
 
 @pytest.mark.parametrize("headers", [PHP_HEADERS, {}])
 def test_check_without_a_known_weakness_is_only_described(capsys, headers):
-    print_findings(
-        [make_surveyed_name(ApplicationCheck(options=make_exchange("OPTIONS", headers)))]
-    )
+    print_findings([make_surveyed_name(ApplicationCheck(make_exchange(headers)))])
     assert capsys.readouterr().err == (
-        "http://www.example.org/: 1 of 1 server healthy. The check sends OPTIONS / (returns 200)\n"
+        "http://www.example.org/: 1 of 1 server healthy. The check sends GET / (returns 200)\n"
     )
 
 
-@pytest.mark.parametrize("status", [204, 404, 405])
-def test_report_explains_an_error_status_in_response_to_options(status):
-    options_exchange = Exchange("OPTIONS", "/", ClientResponse(status, {}, b""))
-    report = describe_application_check(ApplicationCheck(options=options_exchange))
-    assert (f"(returns {status}; this status counts as healthy)" in report) == (status != 204)
+def test_front_page_gets_no_path_key_that_would_turn_off_its_changing_query():
+    check = ApplicationCheck(make_exchange({"x-cache": "HIT"}))
+    assert "path =" not in render_config([make_surveyed_name(check)])
 
 
 def test_unchecked_upstream_is_named():
-    check = ApplicationCheck(
-        options=make_exchange("OPTIONS", {}), proxy=ProxyConfig({"/": "a", "/api": "b"})
-    )
+    check = ApplicationCheck(make_exchange({}), proxy=ProxyConfig({"/": "a", "/api": "b"}))
     assert "forwards /api, which dnslb does not check" in describe_application_check(check)
 
 

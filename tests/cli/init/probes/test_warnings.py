@@ -9,7 +9,7 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.cli.init.probes import web_probe
-from dnslb.cli.init.probes.app_response_detection import is_web_server, may_be_filtered_file
+from dnslb.cli.init.probes.app_response_detection import is_web_server
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import AutoCheck
 from dnslb.net.http.client import ClientResponse
@@ -19,7 +19,6 @@ from tests.cli.init.probes.application_search import (
     find_check,
     is_healthy,
     make_surveyed_name,
-    paths_of,
     simulate_search,
     warnings_of,
 )
@@ -34,11 +33,11 @@ PAGES_BY_APPLICATION = {
     "login": {"/": (302, "/login"), "/login": (200, LOGIN_FORM), "": (404, "missing")},
     "strict-login": {"/login": (200, LOGIN_FORM), "": (302, "/login?next=http://strict-login/")},
     "token": {"/": (401, "no token"), "": (404, "missing")},
-    "any-method": {"/": (200, "home"), "/live": (200, "ok"), "": (404, "missing")},
-    "any-method-and-path": {"": (200, "home")},
-    "any-method-login": {"/login": (200, LOGIN_FORM), "": (302, "/login")},
+    "liveness": {"/": (200, "home"), "/live": (200, "ok"), "": (404, "missing")},
+    "catch-all": {"": (200, "home")},
+    "bare-login": {"/login": (200, LOGIN_FORM), "": (302, "/login")},
     "other-portal": {"/auth/": (200, LOGIN_FORM), "/auth/health": (200, "ok"), "": (401, "denied")},
-    "other-gateway-any-method": {"/ping": (200, "OK"), "": (403, "Sign in")},
+    "other-gateway": {"/ping": (200, "OK"), "": (403, "Sign in")},
     "other-sso": {"/login": (200, LOGIN_FORM), "": (302, "/login?rd=http%3A%2F%2Fsso%2F")},
     "other-form": {"": (200, LOGIN_FORM)},
     "other-pages": {"/": (200, "home"), "/health": (200, "ok"), "": (404, "missing")},
@@ -56,8 +55,6 @@ class ApplicationHandler(BaseHTTPRequestHandler):
             return
         pages_by_path = PAGES_BY_APPLICATION[name]
         status, text = pages_by_path.get(self.path.partition("?")[0], pages_by_path[""])
-        if (self.command, status) == ("OPTIONS", 200) and "any-method" not in name:
-            status, text = 405, "wrong method"
         self.send_response(status)
         self.send_header("Content-Type", "text/html")
         if name == "front-page-only":
@@ -68,9 +65,6 @@ class ApplicationHandler(BaseHTTPRequestHandler):
             self.send_header("X-Powered-By", "Express")
         self.end_headers()
         self.wfile.write(text.encode())
-
-    def do_OPTIONS(self) -> None:
-        self.do_GET()
 
     def log_message(self, *arguments: object) -> None:
         pass
@@ -88,34 +82,24 @@ class NginxLayout(NamedTuple):
     path: str = ""
     needs_nginx_config: bool = False
     """Whether only nginx's configuration shows the problem."""
+    is_false_alarm: bool = False
+    """Whether the application looks like a gateway, so that init warns about a check that works."""
 
 
 CACHE_CONFIG = "proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
-CORS_CONFIG = "if ($request_method = OPTIONS) { return 204; }"
 FILTERS = {"ssi": "ssi on;", "sub-filter": "sub_filter Shop Store;"}
 """Each removes a file's ETag, Last-Modified and Content-Length."""
-OPTIONS_HANDLERS = {
-    "forwarded": "",
-    "cors": CORS_CONFIG,
-    "denied": "limit_except GET { deny all; }",
-    "not-allowed": "if ($request_method != GET) { return 405; }",
-}
 STATIC_SITES = {
     "files": "",
     "error-page": "error_page 404 405 /index.html;",
-    **{
-        f"single-page-{name}": f"location / {{ {directives} try_files $uri /index.html; }}"
-        for name, directives in OPTIONS_HANDLERS.items()
-    },
+    "single-page": "location / { try_files $uri /index.html; }",
     "own-error-page": "error_page 404 /missing.html;",
     "cache-control": "add_header Cache-Control no-cache;",
     "cookie": "userid on;",
     "language": "add_header Content-Language en;",
     "version": "add_header X-App-Version 1.4.2;",
     "powered-by": "add_header X-Powered-By PleskLin;",
-    "any-method": "error_page 405 =200 $uri;",
-    "expiring-any-method": "expires 5m; error_page 405 =200 $uri;",
-    "single-page-any-method": "error_page 405 =200 $uri; try_files $uri /index.html;",
+    "expiring": "expires 5m;",
 }
 GATEWAY_CONFIG = (
     proxy_route("other-portal", "/auth/")
@@ -128,22 +112,30 @@ NGINX_LAYOUTS = {
         for name in PAGES_BY_APPLICATION
         if not name.startswith("other")
     },
+    "token": NginxLayout(proxy_route("token"), "If a gateway does that", is_false_alarm=True),
     "redirect-to-own-login": NginxLayout(
-        "location = / { return 302 /login; }" + proxy_route("login")
+        "location = / { return 302 /login; }" + proxy_route("login"),
+        "If a gateway does that",
+        is_false_alarm=True,
     ),
-    "given-constant": NginxLayout(proxy_route("any-method"), path="/live"),
-    "constant-api": NginxLayout(proxy_route("any-method", "/api/")),
-    "cached-api": NginxLayout(proxy_route("plain", "/api/", CACHE_CONFIG)),
-    "pages-and-api": NginxLayout(proxy_route("other-pages") + proxy_route("any-method", "/api/")),
+    "given-constant": NginxLayout(proxy_route("liveness"), path="/live"),
+    "api-without-health": NginxLayout(proxy_route("liveness", "/api/"), "Only the web server"),
+    "cached-api": NginxLayout(proxy_route("plain", "/api/", CACHE_CONFIG), "stay in DNS"),
+    "silently-cached": NginxLayout(proxy_route("plain", "/", CACHE_CONFIG), "cache"),
+    "pages-and-api": NginxLayout(
+        proxy_route("other-pages") + proxy_route("liveness", "/api/"),
+        "forwards /api/",
+        needs_nginx_config=True,
+    ),
     "given-pages": NginxLayout(
-        proxy_route("other-pages") + proxy_route("plain", "/api/"), "/api/", "/health"
+        proxy_route("other-pages") + proxy_route("plain", "/api/"),
+        "/api/",
+        "/health",
+        needs_nginx_config=True,
     ),
-    "gateway": NginxLayout(GATEWAY_CONFIG, "a gateway asks for a login"),
-    "given-gateway": NginxLayout(GATEWAY_CONFIG, "a gateway asks for a login", "/api/health"),
-    "proxying-gateway": NginxLayout(proxy_route("other-gateway-any-method"), "asks for a login"),
-    "given-gateway-ping": NginxLayout(
-        proxy_route("other-gateway-any-method"), "web server", "/ping"
-    ),
+    "gateway": NginxLayout(GATEWAY_CONFIG, "asks for a login"),
+    "given-gateway": NginxLayout(GATEWAY_CONFIG, "asks for a login", "/api/health"),
+    "proxying-gateway": NginxLayout(proxy_route("other-gateway"), "asks for a login"),
     "sso": NginxLayout(proxy_route("other-sso"), "asks for a login"),
     "form-everywhere": NginxLayout(proxy_route("other-form"), "asks for a login"),
     **{
@@ -154,33 +146,13 @@ NGINX_LAYOUTS = {
         for site_name, site_config in STATIC_SITES.items()
     },
     **{
-        f"{filter_name}-application-{proxy_name}": NginxLayout(
-            filter_config + proxy_route("front-page-only", "/", proxy_config)
-        )
+        f"{filter_name}-application": NginxLayout(filter_config + proxy_route("front-page-only"))
         for filter_name, filter_config in FILTERS.items()
-        for proxy_name, proxy_config in OPTIONS_HANDLERS.items()
     },
-    "application-without-options": NginxLayout(
-        proxy_route("front-page-only", "/", OPTIONS_HANDLERS["not-allowed"])
-    ),
-    **{
-        f"catch-all-application-{proxy_name}": NginxLayout(
-            proxy_route("any-method-and-path", "/", proxy_config)
-        )
-        for proxy_name, proxy_config in OPTIONS_HANDLERS.items()
-    },
-    "expiring-catch-all-application": NginxLayout(
-        proxy_route("any-method-and-path", "/", "expires 1m;" + OPTIONS_HANDLERS["not-allowed"])
-    ),
-    "script-without-options": NginxLayout(
-        proxy_route("front-page-only", "= /", FILTERS["ssi"] + OPTIONS_HANDLERS["not-allowed"])
-    ),
-    "fixed": NginxLayout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
+    "expiring-application": NginxLayout(proxy_route("catch-all", "/", "expires 1m;")),
+    "fixed": NginxLayout("add_header Content-Type text/html; return 200 ok;", "web server itself"),
     "fixed-error-page": NginxLayout(
-        "error_page 404 405 /missing; location = /missing { return 404 no; }", "may be a fixed one"
-    ),
-    "cached-api-with-cors": NginxLayout(
-        proxy_route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_nginx_config=True
+        "error_page 404 405 /missing; location = /missing { return 404 no; }", "web server"
     ),
     "hidden-error": NginxLayout(
         "error_page 502 504 =200 /index.html; location = /index.html {}" + proxy_route("plain"),
@@ -232,16 +204,15 @@ def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
     (auto_check, directory), layout = nginx_check_and_proc_dir, NGINX_LAYOUTS[name]
     proc_dir = directory if proxy_location == "local" else directory / "none"
     monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc_dir=proc_dir))
-    check = find_check(auto_check, name, layout.path)
+    check = find_check(auto_check, name, layout.path, may_guess=True)
     warnings = " ".join(warnings_of(make_surveyed_name(check)))
     assert layout.warning in warnings
-    check_paths = paths_of(check)
-    check_paths = check_paths._replace(path=check_paths.path or layout.path)
-    assert is_healthy(auto_check, name, check_paths)
+    if check.front_status == 403:
+        auto_check = auto_check._replace(status=403)  # As detection would.
+    assert is_healthy(auto_check, name, check)
     monkeypatch.setattr(ApplicationHandler, "is_stopped", True)
-    assert is_healthy(auto_check, name, check_paths) == bool(warnings) == bool(layout.warning), (
-        warnings
-    )
+    assert bool(warnings) == bool(layout.warning), warnings
+    assert is_healthy(auto_check, name, check) == (bool(warnings) and not layout.is_false_alarm)
 
 
 @pytest.mark.parametrize(
@@ -259,24 +230,7 @@ def test_constant_response_gets_a_warning_only_with_the_headers_of_a_proxy(
     async def send(*_: str) -> ClientResponse:
         return ClientResponse(200, headers, b"hello")
 
-    app_check = simulate_search(send, A)
-    for check in (app_check, app_check.as_single_request()):
-        assert bool(warnings_of(make_surveyed_name(check))) == may_be_fixed
-
-
-@pytest.mark.parametrize(
-    ("cookie", "may_be_file"),
-    [
-        ("PHPSESSID=1; path=/", False),
-        ("connect.sid=1", False),
-        ("XSRF-TOKEN=1", False),
-        ("uid=session; path=/session", True),
-        ("SERVERID=web1", True),
-    ],
-)
-def test_only_a_session_cookie_shows_an_application(cookie: str, may_be_file: bool) -> None:
-    page = ClientResponse(200, {"content-type": "text/html", "set-cookie": cookie}, b"")
-    assert may_be_filtered_file(page) == may_be_file
+    assert bool(warnings_of(make_surveyed_name(simulate_search(send, A)))) == may_be_fixed
 
 
 def test_files_and_error_pages_of_lighttpd_are_recognized() -> None:

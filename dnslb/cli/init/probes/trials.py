@@ -1,0 +1,48 @@
+"""Sends the requests of ``dnslb init`` that a server may refuse, so that no jail bans this host."""
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from dnslb.model.balancers.auto_checks import BAD_HOST_CODES
+from dnslb.sources.prober.refusals import RefusalLedger, is_refusal
+
+_NOW = 0.0
+"""The ledger's time stands still, because each stage has its own event loop and clock."""
+
+
+class Trials:
+    """The trials of all names and stages of one run.
+
+    An address gets one trial at a time, and none after it has refused one.
+    """
+
+    def __init__(self) -> None:
+        self._ledger = RefusalLedger()
+        self._locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+
+    async def send[T](
+        self,
+        address: str,
+        request: Callable[[], Awaitable[T]],
+        status_of: Callable[[T], int],
+        *,
+        is_guessed_path: bool,
+    ) -> T | None:
+        """Return the response to ``request``; None if the address has refused a trial."""
+        async with self._locks[address]:
+            if self._ledger.has_recent_refusal(address, _NOW):
+                return None
+            was_refused = True  # A cancelled request may have been.
+            try:
+                response = await request()
+                status = status_of(response)
+                # The jails nginx-bad-request and apache-auth count the statuses for a bad host.
+                was_refused = status in BAD_HOST_CODES or is_refusal(
+                    status, is_guessed_path=is_guessed_path
+                )
+                return response
+            finally:
+                if was_refused:
+                    self._ledger.record_refusal(address, _NOW)
