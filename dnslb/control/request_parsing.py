@@ -125,7 +125,7 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
     if command.keep_others and kind not in ("drain", "clear"):
         raise Malformed("keep_others: only drain and clear can keep other overrides")
     if command.keep_others and not (reason or keeps_by_default):
-        raise Malformed("keep_others: requires a reason, which identifies your own drains")
+        raise Malformed("keep_others: requires a reason, which identifies your own overrides")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
     timeout_s = _parse_seconds_field(fields, "timeout")

@@ -41,9 +41,9 @@ def require_match(command: Command, kept: Collection[Override], settings: Settin
     """Refuse a clear that ends nothing, if its reason may be a comment and not a job's name."""
     if command.requires_match and kept:
         raise CommandRefused(
-            f'no drain of {command.subjects[0]} has the reason "{command.reason.strip()}", so '
-            f"nothing was cleared: {describe_kept(kept, settings)}. Give the reason of the drain "
-            "to clear, or omit --reason to clear all overrides"
+            f'no override of {command.subjects[0]} has the reason "{command.reason.strip()}", so '
+            f"nothing was cleared: {describe_kept(kept, settings)}. Give the reason of the "
+            "override to clear, or omit --reason to clear all overrides"
         )
 
 
