@@ -1,7 +1,7 @@
 """Builds held changes: DNS changes that wait for an operator's approval, each with a stable id.
 
 `holds.py` decides what is held. An id is a hash of what the operator is shown, so that an approval
-does not apply to any other change.
+does not apply to any other change. `held_ids.py` computes those that include a TTL.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -87,21 +87,14 @@ def _build_held_change(
     return HeldChange(kind, change, frozenset(addresses))
 
 
-def ownership_id(kind: HeldChangeKind, zone: str, diff: RRsetDifference) -> str:
-    """Return the id of the held change for an unmanaged or externally changed RRset."""
-    parts = [*(f"- {v}" for v in diff.before), *(f"+ {v}" for v in diff.wanted), f"ttl {diff.ttl}"]
-    return held_change_id(kind, zone, diff.key, parts, 0)
-
-
 def held_for_ownership(
-    kind: HeldChangeKind, zone: str, d: RRsetDifference, describe: FormatReason
+    kind: HeldChangeKind, change_id: str, zone: str, d: RRsetDifference, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
-    id_ = ownership_id(kind, zone, d)
     text = describe(reasons.OwnershipHold(d))
     return _build_held_change(
         kind,
-        id_,
+        change_id,
         zone,
         d.key,
         old_values=d.before,
@@ -113,13 +106,15 @@ def held_for_ownership(
 
 
 def held_for_whole_name(
-    zone: str, diffs: Sequence[RRsetDifference], old_values: Sequence[str], describe: FormatReason
+    change_id: str,
+    zone: str,
+    diffs: Sequence[RRsetDifference],
+    old_values: Sequence[str],
+    describe: FormatReason,
 ) -> HeldChange:
     """Build the held change for a discovered name whose records are all unmanaged."""
     first = next((diff for diff in diffs if diff.rrset is not None), diffs[0])
     new_values = first.balancer.choice.addresses
-    rrset_ids = [ownership_id("first-contact", zone, diff) for diff in diffs]
-    change_id = held_change_id("first-contact", zone, RRsetKey(first.key.name, ""), rrset_ids, 0)
     removals = set(old_values).difference(new_values)
     text = describe(reasons.WholeNameHold(first.key.name, old_values, new_values))
     return _build_held_change(
@@ -214,7 +209,10 @@ def held_change_for_failback(
 
 
 def held_for_configuration(
-    zone: str, diff_pairs: Sequence[tuple[RRsetDifference, RRsetDifference]], describe: FormatReason
+    change_id: str,
+    zone: str,
+    diff_pairs: Sequence[tuple[RRsetDifference, RRsetDifference]],
+    describe: FormatReason,
 ) -> HeldChange:
     """Build the held change for a name that only this leader's configuration would change.
 
@@ -227,14 +225,11 @@ def held_for_configuration(
     ttl = diff_pairs[0][1].ttl
     withdrawals = sorted(allowed - wanted)
     new_ips = sorted(wanted - allowed)
-    id_parts = [*(f"- {value}" for value in withdrawals), *(f"+ {value}" for value in new_ips)]
-    if has_new_ttl := any(diff.ttl != full_diff.ttl for diff, full_diff in diff_pairs):
-        id_parts.append(f"ttl {ttl}")
-    id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), id_parts, 0)
+    has_new_ttl = any(diff.ttl != full_diff.ttl for diff, full_diff in diff_pairs)
     reason = reasons.ConfigurationHold(key.name, withdrawals, new_ips, ttl if has_new_ttl else None)
     return _build_held_change(
         "configuration",
-        id_,
+        change_id,
         zone,
         key,
         old_values=allowed,

@@ -4,7 +4,7 @@ An unmanaged RRset that is not adopted has its change held again, with the same 
 lifts that hold, whether or not the change was rejected.
 """
 
-from dnslb.decide.changes.held_changes import ownership_id
+from dnslb.decide.changes.held_ids import ownership_id
 from dnslb.decide.changes.record_diff import diff_load_balancer
 from dnslb.decide.changes.zone_plan import ZoneDraft
 from dnslb.decide.selection.balancer import Balancer
@@ -28,5 +28,5 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
     # A failover would also write the TTL, whose change may have been rejected on its own.
     changes = (diff for d in diffs if d.key == key for diff in (d, d._replace(wanted=d.before)))
     return any(
-        is_named or ownership_id("first-contact", zone.name, diff) in rejections for diff in changes
+        is_named or ownership_id("first-contact", draft, diff) in rejections for diff in changes
     )

@@ -1,11 +1,16 @@
 """A declaration gets a whole name or none of it (`guard.md` 3.3)."""
 
+from dataclasses import replace
+
 import pytest
 
 from dnslb.decide.events_and_actions import EndpointsDiscovered
+from dnslb.decide.guard.withdrawal_guard import held_change_id
 from dnslb.decide.selection.ipv6_loss import LAST_IPV6_WAIT_S
 from dnslb.model.balancers.loadbalancer import Policy
-from dnslb.model.dns.records import Failure
+from dnslb.model.dns.records import Failure, RRsetKey
+from dnslb.model.operator_commands import Approval
+from dnslb.model.state.stored_state import State
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.doubles.name_tables import (
     DOMAIN,
@@ -60,6 +65,25 @@ def test_held_change_lists_both_families():
         f"{WEB} has existing records (2001:db8:7::1) that dnslb does not manage yet; approval "
         f"would replace them with {IP_A}"
     )
+
+
+def test_rejection_whose_id_has_the_ttl_of_the_records_still_applies():
+    def held_id(rtype, parts):
+        return held_change_id("first-contact", "example.org", RRsetKey(WEB, rtype), parts, 0)
+
+    a_id = held_id("A", [f"+ {IP_A}", "ttl 60"])
+    change_id = held_id("", [a_id, held_id("AAAA", [f"- {FOREIGN_IPV6[0]}", "ttl 3600"])])
+    state = State(rejections={change_id: Approval(change_id, "kim", 0.0, WEB, "first-contact")})
+    table = make_name_table()
+    templates = tuple(replace(lb, policy=Policy(keeps_ttl=True)) for lb in table.templates)
+    sim = ControllerSim(settings(name_tables=(replace(table, templates=templates),)), state=state)
+    sim.publish(WEB, FOREIGN_IPV6[0], rtype="AAAA", ttl=3600)
+    sim.start().feed(
+        EndpointsDiscovered(stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A)))
+    )
+    sim.vote_all("up")
+    sim.wait(30)
+    assert (sim.held_ids(), sim.alert_kinds()) == ([change_id], ["dropped"])
 
 
 def test_rejected_name_stays_unchanged():
