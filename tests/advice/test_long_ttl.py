@@ -1,4 +1,4 @@
-"""A long TTL is reported only if the provider imposes it."""
+"""A long TTL is reported only if dnslb cannot lower it."""
 
 import pytest
 

@@ -341,8 +341,10 @@ class ReadOnlyProviderCheck:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
-        ttl_min = max(self._provider.capabilities.ttl_min, reading.ttl_min)
-        if notice := long_ttl(name, self._policies[name], ttl, ttl_min):
+        capabilities = self._provider.capabilities
+        ttl_min = max(capabilities.ttl_min, reading.ttl_min)
+        policy = self._policies[name]
+        if notice := long_ttl(name, policy, ttl, ttl_min, deletes_first=capabilities.deletes_first):
             message = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
             self._report("info", name, message)
 

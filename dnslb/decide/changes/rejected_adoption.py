@@ -23,8 +23,8 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
         return False
     if balancer.unknown:
         return True  # The change is not known until every address has a health state.
-    ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
-    diffs, _ = diff_load_balancer(balancer, zone, inputs.decisions.owned, ttl_min)
+    capabilities = inputs.settings.provider_of(zone.name).capabilities
+    diffs, _ = diff_load_balancer(balancer, zone, inputs.decisions.owned, capabilities)
     # A failover would also write the TTL, whose change may have been rejected on its own.
     changes = (diff for d in diffs if d.key == key for diff in (d, d._replace(wanted=d.before)))
     return any(

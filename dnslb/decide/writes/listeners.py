@@ -12,6 +12,7 @@ from dnslb.model.dns.records import (
     ExpectedRRset,
     Failure,
     Plan,
+    RRsetKey,
     VerificationReport,
     WriteOutcome,
 )
@@ -72,6 +73,9 @@ class WriteListener(Protocol):
         self, outcome: WriteOutcome, approvals: Approvals, proxied: list[ExpectedRRset], now: Now
     ) -> None:
         """Report a write's result, its approvals, and the ``proxied`` RRsets that it verifies."""
+
+    def on_ttl_refused(self, key: RRsetKey, ttl: int, now: Now) -> None:
+        """Report that an RRset keeps its TTL, because the provider has refused the default."""
 
     def on_confirmed_by_read(
         self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now

@@ -99,6 +99,8 @@ class OwnedRRset:
     """
     superseded_primaries: tuple[SupersededPrimary, ...] | UnsetType = UNSET
     """The name's Redis primaries that have lost to another (`votes.md` 4.17); omitted if none."""
+    refused_ttl: int | UnsetType = UNSET
+    """The default TTL, if the provider has refused to lower ``ttl`` to it; otherwise omitted."""
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -49,7 +49,10 @@ class ExecProvider(ServiceProvider):
         clock: Clock | None = None,
     ) -> None:
         capabilities = Capabilities(
-            batch_max=BATCH_SIZE_MAX, zones_at_once=CONCURRENT_COMMANDS_MAX, write_s_max=CALL_S_MAX
+            batch_max=BATCH_SIZE_MAX,
+            zones_at_once=CONCURRENT_COMMANDS_MAX,
+            write_s_max=CALL_S_MAX,
+            may_refuse_ttl=True,
         )
         service = ExecService(command, zones, uses_marker=uses_marker)
         super().__init__(service, owner_id, capabilities, uses_marker=uses_marker, clock=clock)

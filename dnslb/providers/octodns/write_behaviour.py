@@ -35,6 +35,9 @@ class WriteBehaviourEntry(NamedTuple):
     has_in_place_adapter: bool = False
     """Whether an adapter makes exactly this version write safely."""
 
+    def is_remedied_by(self, settings: Mapping[str, object]) -> bool:
+        return self.remedy is not None and self.remedy in settings.items()
+
 
 def _safe_with_adapter(version: str) -> WriteBehaviourEntry:
     return WriteBehaviourEntry("gap", version, has_in_place_adapter=True)
@@ -81,11 +84,32 @@ RISK_TEXTS: dict[WriteBehaviour, str] = {
 }
 
 
-def reviewed_version(class_name: str) -> str:
-    """Return the reviewed version of the package that has this class; empty if there is none."""
+def _entry_of_package(class_name: str) -> WriteBehaviourEntry | None:
+    """Return the first entry of the package that has this class, which need not be loaded."""
     prefix = f"{class_name.partition('.')[0]}."
     entries = KNOWN_WRITE_BEHAVIOURS.items()
-    return next((entry.version for name, entry in entries if name.startswith(prefix)), "")
+    return next((entry for name, entry in entries if name.startswith(prefix)), None)
+
+
+def reviewed_version(class_name: str) -> str:
+    """Return the reviewed version of the package that has this class; empty if there is none."""
+    entry = _entry_of_package(class_name)
+    return "" if entry is None else entry.version
+
+
+def may_delete_first(
+    class_name: str, settings: Mapping[str, object], accepted_behaviour: WriteBehaviour
+) -> bool:
+    """Return whether the class may delete a name's records before it writes the new ones.
+
+    Once a gap is accepted, that includes an unknown class, and one with an in-place adapter, which
+    leaves the write to the class if the credentials may not update records.
+    """
+    if accepted_behaviour == "rrset":
+        return False
+    if (entry := _entry_of_package(class_name)) is None:
+        return True
+    return entry.behaviour == "gap" and not entry.is_remedied_by(settings)
 
 
 def may_rewrite_zone(writer_class: str) -> bool:
@@ -129,10 +153,10 @@ def check_write_behaviour(
             return
         package = writer_class.partition(".")[0].replace("_", "-")
         hint = f" Installing {package}=={entry.version} avoids this."
+    if entry.is_remedied_by(settings):
+        return
     if entry.remedy is not None:
         key, value = entry.remedy
-        if settings.get(key) == value:
-            return
         hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
         f"{name} {RISK_TEXTS[entry.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "

@@ -7,6 +7,7 @@ import pytest
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.octodns.class_loader import class_defining_apply, load_provider_class
+from dnslb.providers.octodns.provider import OctodnsProvider
 from dnslb.providers.octodns.write_behaviour import (
     KNOWN_WRITE_BEHAVIOURS,
     WRITE_BEHAVIOURS,
@@ -33,6 +34,27 @@ def test_accepted_write_behaviour_also_allows_safer_behaviours(
         else:
             with pytest.raises(ProviderRefusal, match=r"a\.B"):
                 check_write_behaviour("a.B", writer_name, {}, accepted_behaviour)
+
+
+@pytest.mark.parametrize(
+    ("class_name", "settings", "accepted_behaviour", "expected"),
+    [
+        ("octodns_easydns.EasyDnsProvider", {}, "gap", True),
+        ("octodns_hetzner.HetznerProvider", {}, "gap", True),
+        ("octodns_hetzner.HetznerProvider", {"backend": "hcloud"}, "gap", False),
+        ("octodns_gandi.GandiProvider", {}, "rrset", False),
+        ("octodns_gandi.GandiProvider", {}, "gap", True),
+        ("octodns_desec.DesecProvider", {}, "zone", False),
+        ("octodns.provider.yaml.YamlProvider", {"options": {}}, "zone", False),
+        ("x.Y", {}, "zone", True),
+    ],
+)
+def test_only_an_accepted_gap_counts_as_deleting_first(
+    class_name: str, settings: dict[str, object], accepted_behaviour: WriteBehaviour, expected: bool
+) -> None:
+    provider = OctodnsProvider(class_name, settings, "owner", accepted_behaviour=accepted_behaviour)
+    assert provider.capabilities.deletes_first == expected
+    assert provider.capabilities.may_refuse_ttl
 
 
 def test_unknown_class_is_assumed_to_rewrite_the_whole_zone() -> None:
