@@ -118,6 +118,11 @@ class WaitInterrupted(CommandInDoubt, NoLeader):
     """The leader was lost during a command with ``--wait``; a retry can continue the wait."""
 
 
+def describe_internal_error(error: Exception) -> str:
+    """Describe an unexpected exception to a client. Its details belong only in the log."""
+    return f"internal error ({type(error).__name__}); please report this bug, with dnslb's log"
+
+
 class HistoryUnavailable(DnslbError):
     """The journal has no history for the requested time."""
 

@@ -159,6 +159,7 @@ class ControllerSim:
         self.commits: list[Commit] = []
         self.expected_rrsets_by_zone: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self.holds_commits = False
+        self.allows_internal_errors = False
         self.activation_error: str | None = None
         self.pending_commits: list[Commit] = []
         self.holds_reads = False
@@ -274,6 +275,7 @@ class ControllerSim:
             case GiveUpLease(reason):
                 self.fence_out_reasons.append(reason)
             case Log(log_entry):
+                assert self.allows_internal_errors or "trace" not in log_entry.fields, log_entry
                 self.log.append((log_entry.kind, log_entry.message))
             case PublishStatus():
                 pass

@@ -1,5 +1,6 @@
 """Collects the event log and the counters, and words the entries that the controller reports."""
 
+import traceback
 from collections.abc import Iterable
 from itertools import islice
 
@@ -156,6 +157,13 @@ class PassLog:
 
     def on_command_refused(self, command: Command, refusal: CommandRefused, now: Now) -> None:
         self.log("refused", f"refused '{command.kind}' from {command.by}: {refusal}", now)
+
+    def on_command_crashed(self, command: Command, error: Exception, now: Now) -> None:
+        """Log an unexpected exception with its frames; a full traceback would read the source."""
+        frames = traceback.walk_tb(error.__traceback__)
+        trace = " > ".join(f"{frame.f_code.co_qualname}:{line}" for frame, line in frames)
+        text = f"internal error in '{command.kind}' from {command.by}: {error!r}"
+        self.log("notice", text, now, trace=trace)
 
     def on_command_ended(self, result: CommandResult, now: Now) -> None:
         _, command, acceptance, error, is_uncertain = result

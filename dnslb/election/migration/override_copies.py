@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.names import plain_name
-from dnslb.model.operator_commands import ANY_SCOPE, Override
+from dnslb.model.operator_commands import ANY_SCOPE, Override, clamp_expiry
 from dnslb.model.override_records import (
     Coverage,
     OverrideKey,
@@ -115,7 +115,7 @@ def _own_copies(
 
 
 def _command_of(entry: Override | OverrideRecord) -> tuple[object, ...]:
-    return entry.kind, entry.created_wall, entry.expires_wall, entry.by, entry.reason
+    return entry.kind, entry.created_wall, clamp_expiry(entry.expires_wall), entry.by, entry.reason
 
 
 def _origin_of(copy: OverrideCopy) -> tuple[object, ...]:
