@@ -2,8 +2,8 @@
 
 import pytest
 
+from dnslb.daemon.commands.propagation.steered_caches import replaced_record_expiries
 from dnslb.daemon.commands.routes.affected_records import Record
-from dnslb.daemon.commands.safe_to_stop.steered_caches import replaced_record_expiries
 from dnslb.model.steered_facts import ReplacedRecord, SteeredFacts
 from tests.cli.steer.plans import FRA, FRA_IP, NEW_IP, WWW, ZONE
 from tests.doubles.operations import make_status
