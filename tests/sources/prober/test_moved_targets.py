@@ -18,8 +18,8 @@ from dnslb.sources.prober.moved_targets import LOOKUP_GAP_S_MAX, MovedTargets
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.scheduling.probe import Probe
 from tests.patience import WAIT_TIMEOUT_S
-from tests.sources.prober.checks.web.test_www_redirect import APEX, WWW, server
 from tests.sources.prober.endpoints import run_endpoint
+from tests.sources.prober.virtual_hosts import APEX, WWW, server
 from tests.system.servers.named import NamedZone, StartNamed, start_named
 
 __all__ = ["start_named"]

@@ -22,28 +22,11 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import CheckResult, Progress
 from tests.sources.prober import endpoints, http_check_paths
-
-APEX = "example.org"
-WWW = "www.example.org"
+from tests.sources.prober.virtual_hosts import APEX, WWW, server
 
 
 def website(port: int, host: str = APEX) -> Monitor:
     return Monitor("http", "127.0.0.1", port, "/", 30, 30, host, OK_RANGES, kind="website")
-
-
-def server(responses_by_host: Mapping[str, int | str]) -> endpoints.Serve:
-    """Respond to each host with a status, or with a redirect to another host on the same port."""
-
-    async def serve(stream: trio.SocketStream) -> None:
-        request = bytes(await stream.receive_some()).decode()
-        host = request.split("Host: ")[1].split()[0].partition(":")[0]
-        response = responses_by_host[host]
-        if isinstance(response, str):
-            port = stream.socket.getsockname()[1]
-            response = f"301 Moved\r\nLocation: http://{response}:{port}/"
-        await stream.send_all(f"HTTP/1.1 {response}\r\nContent-Length: 0\r\n\r\n".encode())
-
-    return serve
 
 
 async def check(responses_by_host: Mapping[str, int | str], host: str = APEX) -> CheckResult:
