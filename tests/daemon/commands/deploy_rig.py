@@ -100,6 +100,10 @@ class DeployRig:
         self.is_leader = True
         self.requested: list[Monitor] = []
         """All checks whose passes were requested, in order."""
+        self.one_off_checks: list[Monitor] = []
+        self.queries: list[RRsetKey] = []
+        self.stale_records: dict[RRsetKey, tuple[str, ...]] = {}
+        """What the name server returns instead of the current records."""
         self._queue: dict[Monitor, None] = {}
         self._passes = ReportedPasses()
         self._passed_mono: dict[Monitor, float] = {}
@@ -241,6 +245,7 @@ class DeployRig:
         return {m for m in monitors if (m.path[1:], m.host) in self.rejecting}
 
     async def _run_check(self, monitor: Monitor, names: Collection[str]) -> tuple[bool | None, str]:
+        self.one_off_checks.append(monitor)
         await trio.sleep(self.check_duration_s)
         if (monitor.path[1:], monitor.host) in self.hung:
             await trio.sleep(monitor.timeout_s)
@@ -250,8 +255,11 @@ class DeployRig:
         return (monitor.path[1:], monitor.host) not in self.broken, ""
 
     async def _query(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        self.queries.append(key)
         await trio.sleep(0.01)
-        return ServedAnswers({"ns1": self.sim.dns(key.name, key.rtype)})
+        return ServedAnswers(
+            {"ns1": self.stale_records.get(key, self.sim.dns(key.name, key.rtype))}
+        )
 
     async def _look_up(self, target: str) -> LookupResult[str]:
         if target not in self.lookups:

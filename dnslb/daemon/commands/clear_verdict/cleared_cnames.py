@@ -8,6 +8,7 @@ from dnslb.api.server_names import server_list
 from dnslb.daemon.commands.routes.cname_site_checks import Finding, list_names
 from dnslb.daemon.commands.routes.cname_sites import CnameSite, find_cname_sites, is_down
 from dnslb.daemon.commands.routes.machine_routes import MachineRoutes
+from dnslb.daemon.commands.routes.record_index import RecordIndex
 from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
@@ -74,7 +75,8 @@ class ClearedCnames:
         return self._sites_on([pair for pair in pairs if is_down(self._status.value, *pair)])
 
     def _sites_on(self, pairs: Collection[tuple[str, str]]) -> list[CnameSite]:
-        return find_cname_sites(self._status.value, pairs, self._routes.targets.managed_by_target())
+        index = RecordIndex(self._status.value)
+        return find_cname_sites(index, pairs, self._routes.targets.managed_by_target())
 
     def describe_exceptions(self) -> Iterator[str]:
         """Yield lines with the CNAMEs for which a successful wait does not vouch."""

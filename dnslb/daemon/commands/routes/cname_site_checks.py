@@ -5,9 +5,10 @@ one of them passes the check. These results come from the leader alone, so only 
 between servers fails a command.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from functools import partial
 
 import trio
 
@@ -56,7 +57,8 @@ class CnameSiteChecks:
 
     async def judge_drained(self, sites: Sequence[CnameSite], deadline_mono: float) -> Findings:
         """Find out whether each site works without its address."""
-        return await _judge_all(sites, self._judge_drained, deadline_mono, _ROUND_S)
+        judge = partial(self._judge_drained, working=set())
+        return await _judge_all(sites, judge, deadline_mono, _ROUND_S)
 
     async def judge_cleared(self, sites: Sequence[CnameSite], deadline_mono: float) -> Findings:
         """Find out whether each site works on its address."""
@@ -67,11 +69,16 @@ class CnameSiteChecks:
         )
         return await _judge_all(sites, self._judge_cleared, deadline_mono, round_s)
 
-    async def _judge_drained(self, site: CnameSite) -> Finding:
+    async def _judge_drained(self, site: CnameSite, working: set[Hashable]) -> Finding:
+        """Judge one site. ``working`` has the round's passes, which drained addresses share."""
         remaining = site.other_addresses
         if rtype_of(site.address) == "A":  # Many clients have no IPv6.
             remaining = _others_of_same_family(site) or remaining
+        if (site.checks, remaining) in working:
+            await trio.lowlevel.checkpoint()
+            return Finding.WORKS
         if await self._passes_on_any(site, remaining):
+            working.add((site.checks, remaining))
             return Finding.WORKS
         works_on_drained = await self._passes_on_any(site, [site.address])
         # One lost request must not stop a deploy.

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from dnslb.daemon.commands.routes.record_index import RecordIndex
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.cname import is_cname_target
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import ControllerStatus, LoadBalancerView
@@ -30,14 +30,15 @@ class CnameSite(NamedTuple):
 
 
 def find_cname_sites(
-    status: ControllerStatus, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
+    index: RecordIndex, pairs: Iterable[tuple[str, str]], managed_by_target: Mapping[str, str]
 ) -> list[CnameSite]:
     """Return the sites on these pairs of a name and an address.
 
     ``managed_by_target`` has the managed names to which unmanaged targets lead.
     """
+    status = index.status
     lbs = status.loadbalancers
-    cnames_by_target = group_pairs((t, lb) for lb in lbs.values() for t in _targets_in_use(lb))
+    cnames_by_target = index.cnames_by_target
     if not cnames_by_target:
         return []
     links = [(t, _as_target(lb.name)) for t, cnames in cnames_by_target.items() for lb in cnames]
@@ -69,14 +70,6 @@ def is_down(status: ControllerStatus, name: str, address: str) -> bool:
 
 def _as_target(name: str) -> str:
     return f"{plain_name(name)}."
-
-
-def _targets_in_use(lb: LoadBalancerView) -> list[str]:
-    """Return the targets that clients get, and during an outage all that could end it."""
-    targets = {value for value in (*lb.desired, *(lb.published or ())) if is_cname_target(value)}
-    if lb.state == "down":
-        targets |= set(filter(is_cname_target, lb.addresses)) - lb.excluded
-    return sorted(targets)
 
 
 def _with_aliases(target: str, aliases_by_target: Mapping[str, Iterable[str]]) -> Iterator[str]:

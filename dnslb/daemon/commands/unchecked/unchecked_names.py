@@ -80,6 +80,11 @@ class UncheckedNames:
         # A new failure stays awaited until the next step has added the name's other addresses.
         return not (entry.is_failing and address in lb.failing_since)
 
+    def awaited_addresses(self, name: str) -> list[str]:
+        """Return the addresses on which a name `is_awaited`."""
+        self._read_rows(self._status.value)
+        return [address for address in self._backlogs if self.is_awaited(name, address)]
+
     async def add(self, records: Iterable[Record], since_mono: float) -> None:
         """Require a pass from after ``since_mono`` in each of these records, and store that."""
         self._read_rows(self._status.value)

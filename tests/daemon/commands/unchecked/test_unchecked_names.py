@@ -13,6 +13,7 @@ from dnslb.daemon.commands.unchecked.backlog import PATIENCE_S
 from dnslb.daemon.commands.unchecked.name_ranges import is_in_ranges
 from dnslb.daemon.commands.unchecked.unchecked_names import RETRY_S, SAVE_INTERVAL_S
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import RRsetKey
 from tests.daemon.commands.deploy_rig import WEB1, WEB2, DeployRig, leader, site
 
 LABELS = [f"s{number:02}" for number in range(30)]
@@ -223,3 +224,19 @@ async def test_website_that_neither_passes_nor_fails_does_not_block_for_ever(
         await rig.run("clear", "web1", wait=False)
         assert not (await rig.run("drain", "web2", PATIENCE_S)).ok
         assert (await rig.run("drain", "web2", 60.0)).ok
+
+
+async def test_drain_that_has_waited_long_for_checks_queries_the_name_servers_again(
+    autojump_clock: MockClock,
+) -> None:
+    async def restore_old_zone_after_ttl() -> None:
+        await trio.sleep(15)
+        rig.stale_records[RRsetKey(f"{LAST}.example.org", "A")] = (WEB1, WEB2)
+
+    async with drained_web1() as rig:
+        assert (await rig.run("clear", "web1", 10.0, wait=False)).ok
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(restore_old_zone_after_ttl)
+            reply = await rig.run("drain", "web2", 120.0)
+        assert not reply.ok
+        assert reply.sentences[-1] == f"ns1: still returns {WEB2} for {LAST}.example.org"
