@@ -32,7 +32,7 @@ def long_ttl(
         return ConfigWarning(LONG_TTL, message, f"to accept this, set ttl = {ttl} in its table")
     if not (policy.keeps_ttl and (deletes_first or is_refused)):
         return None
-    cause = "the write that would lower it failed"
+    cause = "the provider refused to lower it"
     if deletes_first:
         cause = "dnslb keeps it, because the provider may delete the records to change them"
     next_step = "set ttl to the lowest value that your DNS service accepts"

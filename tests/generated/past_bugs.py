@@ -970,6 +970,17 @@ REGRESSION_SCENARIOS = {
         ),
         agents=2,
     ),
+    "an outage of an exec script is taken for a refused TTL": Scenario(
+        2,
+        (Name("n2", servers=(2,), existing="same", existing_ttl=3600),),
+        (
+            START_STEP,
+            Step("disturb", 2, "n1.example.org", how="check", wait=8.8, period=49.0),
+            DENY_STEP,
+            Step("fail", 2, how="timeout"),
+        ),
+        provider="exec",
+    ),
     "the TTL of an emptied RRset is forgotten after a restart": Scenario(
         9417789,
         www_names(2, 3, existing="same", existing_ttl=3600),

@@ -19,7 +19,7 @@ def refused_default_ttls(
     settings = decisions.settings
     if not settings.provider_of(zone.name).capabilities.may_refuse_ttl:
         return
-    if not _is_refusal_of_each(changes, failure):
+    if failure.kind != "refused" or not (failure.is_isolated or len(changes) == 1):
         return
     for change in changes:
         before, after = change.before, change.after
@@ -36,11 +36,3 @@ def _is_accepted(ttl: int, zone: ZoneState, decisions: WriteAheadState) -> bool:
     """Return whether dnslb has written or adopted a record in ``zone`` with at most this TTL."""
     owned = decisions.owned.values()
     return any(rrset.zone == zone.name and rrset.values and rrset.ttl <= ttl for rrset in owned)
-
-
-def _is_refusal_of_each(changes: Sequence[RRsetChange], failure: Failure) -> bool:
-    """Return whether the provider has refused each of ``changes``, and not only the batch."""
-    if failure.is_isolated:
-        # An exec script has no way to tell a refusal from a write whose outcome is unknown.
-        return failure.kind in ("refused", "unknown") and not failure.is_cancelled
-    return failure.kind == "refused" and len(changes) == 1

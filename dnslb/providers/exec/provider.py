@@ -22,6 +22,7 @@ from dnslb.model.dns.records import Capabilities, PartlyWritten, RRsetKey
 from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import marker_name
 from dnslb.net.clock import Clock
+from dnslb.net.system.subprocesses import CapturedOutput
 from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.generic_provider import AsyncCache, ServiceProvider
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents, ZoneSnapshot
@@ -137,20 +138,40 @@ class ExecSession:
             await turn.yield_to_failovers()
             if turn.is_displaced:
                 break
-            async with self.command_slots:
-                ttl = edit.ttl if edit.values else 0
-                output = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
+            output = await self._set(zone, edit, edit.ttl if edit.values else 0)
+            error_type: type[ProviderError] = OutcomeUnknown
+            if output.exit_code and await self._accepts_old_ttl(zone, edit):
+                output = await self._set(zone, edit, edit.ttl)
+                if output.exit_code:
+                    error_type = ProviderRefusal
             if output.exit_code == 0:
                 del key_errors[edit.key]
                 self.accepted_edits.append((edit, self.command.quote_output(output)))
             else:
                 call_text = f"set {zone} {name} {rtype}"
-                failure = self.command.failure(OutcomeUnknown, call_text, output)
-                key_errors[edit.key] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
+                failure = self.command.failure(error_type, call_text, output)
+                key_errors[edit.key] = error_type(f"{failure}{_marker_advice(zone, edit)}")
             if output.exit_code is None:
                 break
         if key_errors:
             raise PartlyWritten(key_errors)
+
+    async def _set(self, zone: str, edit: RRsetEdit, ttl: int) -> CapturedOutput:
+        async with self.command_slots:
+            return await self.command.run(["set", zone, *edit.key, str(ttl), *edit.values])
+
+    async def _accepts_old_ttl(self, zone: str, edit: RRsetEdit) -> bool:
+        """Return whether ``edit`` only lowers a TTL, and its RRset can be rewritten unchanged.
+
+        An exit code does not tell a refused TTL from an outage. A write that fails both before and
+        after this one does.
+        """
+        if {record.value for record in edit.old_rrs} != set(edit.values):
+            return False
+        old_ttl = min((record.ttl for record in edit.old_rrs), default=0)
+        if old_ttl <= edit.ttl:
+            return False
+        return (await self._set(zone, edit, old_ttl)).exit_code == 0
 
     def check_applied(self, after: ZoneSnapshot) -> None:
         """Raise if a ``set`` that exited with 0 failed; otherwise another writer would be blamed.

@@ -1,7 +1,5 @@
 """The default TTL is not requested after a refusal, nor where a write deletes the records first."""
 
-from dataclasses import replace
-
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
@@ -16,7 +14,7 @@ KEY = RRsetKey(WWW, "A")
 MAY_REFUSE = Capabilities(may_refuse_ttl=True)
 DELETES_FIRST = Capabilities(may_refuse_ttl=True, deletes_first=True)
 REFUSAL = Failure("refused", "the TTL is too low")
-SCRIPT_FAILURE = Failure("unknown", "exec-command exited with 1", is_isolated=True)
+SCRIPT_REFUSAL = Failure("refused", "exec-command exited with 1", is_isolated=True)
 
 
 class StrictSim(ControllerSim):
@@ -55,14 +53,16 @@ def fail_and_recover(sim: ControllerSim, ttl: int) -> None:
     assert sim.records[KEY] == (ttl, (IP_A, IP_B))
 
 
-@pytest.mark.parametrize("failure", [REFUSAL, SCRIPT_FAILURE], ids=["refusal", "script"])
+@pytest.mark.parametrize("failure", [REFUSAL, SCRIPT_REFUSAL], ids=["refusal", "script"])
 def test_refused_default_ttl_is_never_requested_again(failure: Failure) -> None:
     sim = StrictSim(make_settings(MAY_REFUSE))
     sim.failure = failure
     fail_and_recover(start(sim), 3600)
     assert sim.refused_write_count == 1
     (notice,) = (text for kind, text in sim.log if kind == "notice")
-    assert notice.startswith(f"{KEY} keeps its TTL, because the write that would lower it to 60 s")
+    assert notice.startswith(
+        f"{KEY} keeps its TTL, because the provider refused to lower it to 60 s"
+    )
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
     sim = start(StrictSim(sim.settings, records=sim.records, state=state), ttl=None)
     fail_and_recover(sim, 3600)
@@ -72,7 +72,7 @@ def test_refused_default_ttl_is_never_requested_again(failure: Failure) -> None:
 def test_refusal_is_reported_as_a_long_ttl_until_one_is_configured() -> None:
     sim = start(StrictSim(make_settings(MAY_REFUSE)))
     (alert,) = sim.status.attention
-    assert alert.sentence.endswith("reach clients; the write that would lower it failed")
+    assert alert.sentence.endswith("reach clients; the provider refused to lower it")
     sim.feed(SettingsChanged(make_settings(MAY_REFUSE, ttl=300)))
     sim.wait(5)
     assert (sim.records[KEY][0], sim.alert_kinds()) == (300, [])
@@ -106,7 +106,7 @@ def test_configured_ttl_is_retried_and_reported(capabilities: Capabilities) -> N
         (MAY_REFUSE, Failure("temporary", "rate limit exceeded")),
         (MAY_REFUSE, Failure("temporary", "rate limit exceeded", is_isolated=True)),
         (MAY_REFUSE, Failure("unknown", "no response")),
-        (MAY_REFUSE, replace(SCRIPT_FAILURE, is_cancelled=True)),
+        (MAY_REFUSE, Failure("unknown", "exec-command exited with 1", is_isolated=True)),
         (Capabilities(), Failure("refused", "the zone file is not writable")),
     ],
 )
@@ -118,18 +118,18 @@ def test_ttl_is_still_lowered_after_another_failure(
     assert (start(sim).records[KEY][0], sim.alert_kinds()) == (60, [])
 
 
-def test_script_failure_is_retried_if_another_record_has_the_ttl() -> None:
+def test_refusal_is_retried_if_another_record_has_the_ttl() -> None:
     sim = ControllerSim(make_settings(MAY_REFUSE, API))
     sim.publish(API, IP_A, IP_B, ttl=60)
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
-    sim.write_failures.append(SCRIPT_FAILURE)
+    sim.write_failures.append(SCRIPT_REFUSAL)
     assert (start(sim, ttl=None).records[KEY][0], sim.alert_kinds()) == (60, [])
 
 
 def test_failed_repair_of_an_edited_ttl_is_retried() -> None:
     sim = start(ControllerSim(make_settings(MAY_REFUSE)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
-    sim.write_failures.append(SCRIPT_FAILURE)
+    sim.write_failures.append(SCRIPT_REFUSAL)
     sim.command("sync")
     sim.wait(120)
     assert (sim.records[KEY][0], list(sim.write_failures)) == (60, [])

@@ -22,7 +22,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.records import PartlyWritten, RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
 from dnslb.providers.exec.command import DnsCommand
@@ -221,6 +221,36 @@ async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -
             desired_by_key,
             MANAGED_NAMES,
         )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fails_if", "error_type", "ttls"),
+    [
+        ("[ $5 -lt 300 ]", ProviderRefusal, "60 3600 60"),
+        ("true", OutcomeUnknown, "60 3600"),
+        ("[ $(wc -l <$calls) = 1 ]", None, "60 3600 60"),
+    ],
+    ids=["minimum TTL", "outage", "one failure"],
+)
+async def test_ttl_counts_as_refused_only_if_the_old_one_is_accepted_between_two_failures(
+    tmp_path: Path, fails_if: str, error_type: type[ProviderError] | None, ttls: str
+) -> None:
+    hosts_file, calls_file = tmp_path / "hosts", tmp_path / "calls"
+    hosts_file.write_text(f"192.0.2.1 {WWW} # 3600\n")
+    preamble = (
+        f"calls={calls_file}; if [ $1 = set ]; then echo $5 >>$calls; {fails_if} && exit 1; fi"
+    )
+    provider = make_hosts_file_provider(hosts_file, preamble=preamble)
+    rrset = address_rrset(WWW, "192.0.2.1", ttl=60)
+    if error_type is None:
+        await write_rrsets(provider, {rrset.key: rrset}, ONLY_WWW)
+    else:
+        with pytest.raises(PartlyWritten) as caught:
+            await write_rrsets(provider, {rrset.key: rrset}, ONLY_WWW)
+        assert type(caught.value.errors_by_key[rrset.key]) is error_type
+    assert calls_file.read_text().split() == ttls.split()
+    assert hosts_file.read_text() == f"192.0.2.1 {WWW} # {3600 if error_type else 60}\n"
 
 
 @pytest.mark.slow
