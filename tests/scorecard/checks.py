@@ -146,7 +146,7 @@ class ModelledChecks(FakeCheckBackend):
         if monitor.protocol != "tcp":
             self._update_idle_connection(request, state)
             if state == "up":
-                # dnslb needs the status to recognize a limiter's, and to try OPTIONS.
+                # dnslb needs the status to recognize a limiter's.
                 request.result = _http_result(monitor, HTTPStatus.OK.value)
 
     def _send(self, request: _Request, at: float) -> int | None:

@@ -190,9 +190,9 @@ class AutoCheckKeys:
         "path",
         REQUEST_PATH,
         "the URL path of an [auto-detected "
-        "check](../guides/health-checks.md#checking-the-application); a final query parameter "
-        "`dnslb-unique` gets a random value in each request",
-        '`"/"`',
+        "check](../guides/health-checks.md#checking-the-application); it is sent as written, "
+        "except that a final query parameter `dnslb-unique` gets a random value in each request",
+        "`/` with a changing query",
         cname=Cname.NO_AUTO_CHECK,
     )
     options_path = LbKey(

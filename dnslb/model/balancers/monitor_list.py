@@ -195,6 +195,8 @@ class MonitorList:
             settings: tuple[object, ...]
             settings = (monitor.greeting_s, login, is_confined, monitor.has_own_expect)
             settings += (monitor.unverified, monitor.usual_statuses)
+            if monitor.bypasses_caches is False:
+                settings += ("plain",)
             has_settings = any(settings) or monitor.usual_statuses is not None
             return f"{wire_id}-{digest_of(settings, 4).hex()}" if has_settings else wire_id
 

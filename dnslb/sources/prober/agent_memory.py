@@ -9,6 +9,7 @@ import trio
 
 from dnslb.sources.prober import website_store
 from dnslb.sources.prober.checks import spoken_protocols
+from dnslb.sources.prober.refusals import RefusalLedger
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 
 FILE_NAMES = (
@@ -25,6 +26,7 @@ class AgentMemory:
         self.seen_protocols = spoken_protocols.SeenProtocolStore(directory)
         self._working = website_store.open_working_websites(directory)
         self.websites = WebsiteMemory(website_store.read_former_statuses(directory), self._working)
+        self.refusals = RefusalLedger(self._working)
 
     async def run(self) -> None:
         """Store the changes until cancelled."""

@@ -87,6 +87,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
     unverified: Unverified = ""
     usual_statuses: tuple[int, ...] | None = None
     generation: int = 0
+    bypasses_caches: bool | None = None
     http: WireHttp | None = None
     service: Service | None = None
     send: str = ""
@@ -119,6 +120,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             unverified=monitor.unverified,
             usual_statuses=monitor.usual_statuses,
             generation=monitor.generation,
+            bypasses_caches=monitor.bypasses_caches,
             http=None if monitor.http is None else WireHttp.of(monitor.http, index_by_ca),
             service=monitor.service,
             send=monitor.send,
@@ -149,6 +151,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             unverified=self.unverified,
             usual_statuses=self.usual_statuses,
             generation=self.generation,
+            bypasses_caches=self.bypasses_caches,
             http=None if self.http is None else self.http.to_options(cas),
             service=self.service,
             send=self.send,

@@ -17,8 +17,8 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import one_off_check
 from dnslb.sources.prober.agent_memory import AgentMemory
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
-from dnslb.sources.prober.scheduling.options_requests import WebsiteOptions
 from dnslb.sources.prober.scheduling.redirect_trials import RedirectTrials
+from dnslb.sources.prober.scheduling.website_query import WebsiteQuery
 from dnslb.sources.prober.website_store import WORKING_FILE_NAME
 from tests.config.loading import ConfigLoader
 from tests.scorecard.limiters import LIMITERS
@@ -26,33 +26,36 @@ from tests.sources.prober.guarded_sim import result_of
 
 NAME, A, B = "a.example", "127.0.0.1", "127.0.0.2"
 HTTPS = AutoCheck("https", 443)
-FAILURE = "HTTP 502 for OPTIONS /"
+FAILURE = "HTTP 502"
 
 
 def page(name=NAME, check=HTTPS):
     return expand_check(template_endpoint(name, A), check)[0].monitor
 
 
-def remember(stored, *answers, name=NAME):
-    for answer in answers:
-        WebsiteOptions.of(page(name), stored).record_answer(answer, 0.0)
+def remember(stored, name=NAME, *, has_passed=True, is_admitted=True):
+    query = WebsiteQuery.of(page(name), stored)
+    query.is_admitted = is_admitted
+    if has_passed:
+        query.record_pass()
     return stored
 
 
 class Servers:
-    """Serve the front page from a cache, and respond to OPTIONS with ``options_status``."""
+    """Serve the front page from a cache, and respond to a query with ``query_status``."""
 
     def __init__(self):
-        self.options_status = 502
+        self.query_status = 502
         self.limiter = None
-        self.methods = []
+        self.request_count = self.query_count = 0
 
     async def check_once(self, monitor, context):
         await context.pace()
-        self.methods.append(method := monitor.http.method if monitor.http else "GET")
+        self.request_count += 1
+        self.query_count += bool(monitor.bypasses_caches)
         is_admitted = self.limiter is None or self.limiter.admits(trio.current_time())
-        await trio.sleep(0.01 + len(self.methods) * 1e-6)  # Responses keep their order.
-        status = self.options_status if method == "OPTIONS" else 200
+        await trio.sleep(0.01 + self.request_count * 1e-6)  # Responses keep their order.
+        status = self.query_status if monitor.bypasses_caches else 200
         return result_of(monitor, status if is_admitted else self.limiter.status)
 
 
@@ -71,29 +74,62 @@ def servers(monkeypatch):
 def config(tmp_path):
     config = ConfigLoader(tmp_path).load(f'[lb]\n"{NAME}" = ["{A}", "{B}"]')
     (directory := tmp_path / "agent").mkdir()
-    (directory / WORKING_FILE_NAME).write_text(json.dumps(remember({}, "pass", "failure")))
+    (directory / WORKING_FILE_NAME).write_text(json.dumps(remember({})))
     return replace(config, state_dir=directory)
 
 
 @pytest.mark.parametrize(
-    ("answers", "status", "passes"),
+    ("has_passed", "is_admitted", "status", "passes"),
     [
-        ((), 502, True),
-        (("pass",), 502, False),
-        (("pass", "failure"), 502, False),
-        (("pass", "failure"), 200, True),
-        (("pass", "failure"), 405, True),
+        (False, True, 502, True),
+        (True, False, 403, True),
+        (True, True, 502, False),
+        (True, True, 200, True),
+        (True, True, 404, True),
     ],
 )
-async def test_probe_sends_options_where_that_has_passed(
-    servers, autojump_clock, answers, status, passes
+async def test_probe_sends_the_query_where_that_has_worked(
+    servers, autojump_clock, has_passed, is_admitted, status, passes
 ):
     memory = AgentMemory()
-    remember(memory.websites.working, *answers)
-    servers.options_status = status
+    remember(memory.websites.working, has_passed=has_passed, is_admitted=is_admitted)
+    servers.query_status = status
     result = await one_off_check.OneOffChecker(memory).run(page(), ())
     assert result.healthy is passes
-    assert ("OPTIONS" in servers.methods) is bool(answers)
+    assert servers.query_count == (has_passed and is_admitted)
+
+
+@pytest.mark.parametrize("status", [401, 403, 405])
+@pytest.mark.parametrize("command", ["check", "probe"])
+async def test_new_rule_against_queries_refuses_one_request_of_a_command(
+    servers, autojump_clock, tmp_path, command, status
+):
+    names = [f"s{number}.example" for number in range(30)]
+    memory = AgentMemory()
+    for name in names:
+        remember(memory.websites.working, name)
+    servers.query_status = status
+    if command == "check":
+        toml = "[lb]\n" + "".join(f'"{name}" = ["{A}"]\n' for name in names)
+        lbs = ConfigLoader(tmp_path).load(toml).loadbalancers
+        assert (await endpoints.check_endpoints_once(lbs, memory=memory)).failures == ()
+    else:
+        checker = one_off_check.OneOffChecker(memory)
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(checker.run, page(name), ())
+    assert servers.query_count == 1
+    assert memory.refusals.has_recent_refusal(A, trio.current_time())
+
+
+def test_what_was_stored_about_options_requests_is_dropped(tmp_path):
+    website = f"{A}:443 GET {NAME}/"
+    kept = [f"{A}:443 GET", f"{A}:443 OPTIONS", website, f"{A}:443 OPTIONS {NAME}/app"]
+    facts = ("passed", "failing", "failed 0", "refused 2")
+    dropped = [f"{A}:443 GET fails OPTIONS", *(f"{website} OPTIONS {fact}" for fact in facts)]
+    (tmp_path / WORKING_FILE_NAME).write_text(json.dumps(dict.fromkeys(kept + dropped, True)))
+    stored = AgentMemory(tmp_path).websites.working
+    assert [key for key in kept + dropped if stored.get(key)] == kept
 
 
 async def test_probe_follows_a_redirect_that_the_agent_follows(
@@ -127,7 +163,7 @@ def test_check_warns_only_about_a_state_directory_that_exists(config, monkeypatc
 
 
 @pytest.mark.parametrize("limiter", sorted(LIMITERS))
-async def test_check_takes_no_rejection_of_options_for_a_failure(
+async def test_check_takes_no_rejection_of_the_query_for_a_failure(
     servers, autojump_clock, tmp_path, limiter
 ):
     names = [f"s{number}.example" for number in range(30)]
@@ -135,8 +171,8 @@ async def test_check_takes_no_rejection_of_options_for_a_failure(
     lbs = ConfigLoader(tmp_path).load(toml).loadbalancers
     memory = AgentMemory()
     for name in names:
-        remember(memory.websites.working, "pass", name=name)
-    servers.options_status = 200
+        remember(memory.websites.working, name)
+    servers.query_status = 200
     servers.limiter = LIMITERS[limiter]()
     assert (await endpoints.check_endpoints_once(lbs, memory=memory)).failures == ()
 

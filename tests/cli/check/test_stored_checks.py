@@ -99,12 +99,12 @@ async def test_verified_check_fails_on_a_rejected_certificate(run):
 
 
 async def test_address_that_the_daemon_has_down_does_not_pass(run):
-    down = {(NAME, "127.0.0.1"): "HTTP 502 for OPTIONS /"}
+    down = {(NAME, "127.0.0.1"): "HTTP 502"}
     summary = await run(PASS_RESULT, REFUSED, HTTPS, down=down)
     assert summary.n_up == 1
     [failure] = summary.failures
     assert str(failure) == (
-        "127.0.0.1: the running daemon has it down (HTTP 502 for OPTIONS /), although it has "
+        "127.0.0.1: the running daemon has it down (HTTP 502), although it has "
         f"passed a single check here; run dnslbctl why {NAME}"
     )
     assert len((await run(REFUSED, REFUSED, HTTPS, down=down)).failures) == 2

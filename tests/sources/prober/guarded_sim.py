@@ -48,9 +48,10 @@ class GuardedSim(HostingSim):
         interval_s = PAGE_S if name_count <= 10 else INTERVAL_S_BY_NAME_COUNT[name_count]
         super().__init__(name_count=name_count, interval_s=interval_s, **settings)
 
-    def _respond(self, monitor: Monitor, now: float) -> TimedResult:
+    def _respond(self, request: Monitor, now: float) -> TimedResult:
+        monitor = self._probe.monitor
         if monitor.protocol == "tcp" or monitor in self.faults:
-            return super()._respond(monitor, now)
+            return super()._respond(request, now)
         limiter_status = self._send(monitor.host, now)
         if self._redirects and not limiter_status:
             probe = self._probe
@@ -60,11 +61,10 @@ class GuardedSim(HostingSim):
         status = self.status_by_website.get(monitor, self.status_by_host.get(monitor.host, 200))
         status = limiter_status or status
         duration_s = self._redirect_wait_s + 0.01
-        return None if status == HANG else (result_of(monitor, status), duration_s)
+        return None if status == HANG else (result_of(request, status), duration_s)
 
     def _start_check(self, check: Check) -> None:
         self._redirect_wait_s = 0.0
-        self._probe = check.probe  # The monitor of an OPTIONS request is in no list.
         super()._start_check(check)
         self.handles[-1].delayed_s = self._redirect_wait_s
 

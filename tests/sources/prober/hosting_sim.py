@@ -14,6 +14,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UNKNOWN
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
+from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
 
@@ -85,7 +86,12 @@ class HostingSim(ScheduleSim):
             memory=memory,
         )
 
-    def _respond(self, monitor: Monitor, now: float) -> TimedResult:
+    def _start_check(self, check: Check) -> None:
+        self._probe = check.probe
+        super()._start_check(check)
+
+    def _respond(self, request: Monitor, now: float) -> TimedResult:
+        monitor = self._probe.monitor  # A request with a query is in no list.
         if monitor in self.faults:
             return self.faults[monitor]
         if monitor in self.rate_limited:

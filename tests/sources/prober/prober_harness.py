@@ -104,6 +104,7 @@ class FakeCheckRunner:
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
+        monitor = key.probe.monitor  # A request with a query is in no list.
         self._harness.check_starts.append((trio.current_time(), monitor))
         result = self._harness.results_by_monitor.get(monitor, PASS_RESULT)
         if result is not None and self._harness.check_duration_s == 0:

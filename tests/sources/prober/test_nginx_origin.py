@@ -27,6 +27,7 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor, Protocol
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks.diagnosis.http_diagnosis import CACHE_NOTE
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
@@ -187,7 +188,7 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(
     assert "is a stale copy from a cache" in message
 
 
-async def test_options_gets_past_a_redirect_and_a_cache_that_replace_a_placeholder(nginx_site):
+async def test_query_gets_past_a_redirect_and_a_cache_that_replace_a_placeholder(nginx_site):
     monitor = replace(nginx_site.monitor("web", "/"), expect=OK_RANGES, kind="website")
     placeholder = nginx_site.directory / "placeholder.html"
     placeholder.write_text("coming soon")
@@ -199,9 +200,11 @@ async def test_options_gets_past_a_redirect_and_a_cache_that_replace_a_placehold
         assert not (
             await reports.wait_for(lambda _: prober.counts.passed_count > passed_count + 4)
         ).origins
+        assert (await http.check(monitor)).healthy  # A client's request fills the cache.
         (nginx_site.directory / "down/front").touch()
-        report = await reports.wait_for(lambda report: report.votes[0] == DOWN)
-        assert str(report.reasons[0]).endswith("/front: HTTP 503 for OPTIONS /")
+        report = await reports.wait_for(lambda report: CACHE_NOTE in str(report.reasons.get(0)))
+        assert report.votes[0] == DOWN
+        assert str(report.reasons[0]).endswith(f"/front: HTTP 503{CACHE_NOTE}")
         assert (await http.check(monitor)).origin_sign == "cache"
         (nginx_site.directory / "down/front").unlink()
         await reports.wait_for(lambda report: report.votes[0] == UP)

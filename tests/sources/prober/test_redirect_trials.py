@@ -14,6 +14,7 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.web.http import REDIRECT_LOOP_RESULT
+from dnslb.sources.prober.refusals import REFUSAL_GAP_S
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult, inconclusive
 from dnslb.sources.prober.scheduling.turn_costs import take_redirect_turn
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
@@ -200,3 +201,12 @@ def test_short_ban_does_not_end_a_failure_behind_the_redirect(status):
     sim = RedirectSim(200).settled().run(30, 502)
     assert sim.run(8, status).ever_voted() == {DOWN}
     assert sim.run(100, 502).ever_voted() == {DOWN}
+
+
+@pytest.mark.parametrize(("refusal", "has_followed"), [(403, False), (405, False), (405, True)])
+def test_address_that_refuses_www_gets_one_trial_in_eleven_minutes(refusal, has_followed):
+    sim = RedirectSim(200 if has_followed else refusal, name_count=30).settled()
+    sim.run(60, a=refusal, b=refusal).run(2100)
+    assert len(sim.www_times) >= 2
+    assert min(gaps(sim.www_times)) >= REFUSAL_GAP_S
+    assert sim.votes == {UP}

@@ -182,9 +182,10 @@ class LimitedHostingSim(HostingSim):
         self.static_pages = set()
         super().__init__(**settings)
 
-    def _respond(self, monitor, now):
+    def _respond(self, request, now):
+        monitor = self._probe.monitor
         if monitor.host != A or monitor.protocol == "tcp" or monitor in self.faults:
-            return super()._respond(monitor, now)
+            return super()._respond(request, now)
         wait_s = self.pacer.reserve_slot(monitor, now)
         response = self.server.respond(monitor, now + wait_s)
         if response is not REJECTION and monitor in self.static_pages:

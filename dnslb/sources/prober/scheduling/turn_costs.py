@@ -53,7 +53,7 @@ def take_redirect_turn(probe: Probe, website: Website, now: float) -> float:
     )
     needs_pause = is_limited or website.is_rejected or _is_confirming_503(probe)
     # Such a limit would also fail every trial of the redirect, which nothing confirms.
-    needs_pause |= probe.follows_redirect and probe.is_trial
+    needs_pause |= probe.tries_redirect
     earliest_at = now + PAUSE_S if needs_pause else now
     return budget.take_turn(earliest_at, is_first_check=probe.lacks_first_result)
 

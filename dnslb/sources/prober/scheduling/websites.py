@@ -142,6 +142,10 @@ class Website:
             and not self._is_own_failure
         ):
             self.budget.confirm_limiter(self._rejected_status, self.rejected_since, now)
+        self.forget_rejection()
+
+    def forget_rejection(self) -> None:
+        """End the rejections without confirming a limiter."""
         self.rejected_since = math.inf
         self._is_own_failure = False
 

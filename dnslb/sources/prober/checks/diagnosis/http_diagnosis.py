@@ -14,12 +14,18 @@ import trio
 
 from dnslb.advice.check_failures import cause_advice
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import is_website_check
+from dnslb.model.balancers.auto_checks import (
+    HTTP_NOT_FOUND,
+    is_application_failure,
+    is_page_status,
+    is_website_check,
+)
 from dnslb.model.balancers.default_host import without_default_host
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.sanitize_text import safe_excerpt
+from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
@@ -30,8 +36,9 @@ from dnslb.sources.prober.checks.web.connection_errors import (
 )
 from dnslb.sources.prober.checks.web.request_target import first_target
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
+from dnslb.sources.prober.refusals import RefusalLedger, is_refusal
 from dnslb.sources.prober.request_pacer import REQUEST_GAP_S
-from dnslb.sources.prober.result import CheckFailed, CheckResult
+from dnslb.sources.prober.result import CheckFailed, CheckResult, timed_out
 
 # An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
 # match instead, the search would restart at each later "<" and take quadratic time.
@@ -40,6 +47,7 @@ _MARKUP_RE = re.compile(
     rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
     re.DOTALL | re.IGNORECASE,
 )
+CACHE_NOTE = "; the front page still loaded without a query, probably from a cache"
 _UNAUTHORIZED_REASON = Reason("status", status=401)
 _SERVER_NAME_ADVICE = "set server-name to a name in the certificate"
 _CERTIFICATE_FIXES = {
@@ -68,6 +76,7 @@ async def diagnose(
     *,
     has_passed: bool,
     pace: Pace = unpaced,
+    refusals: RefusalLedger | None = None,
 ) -> str | Reason:
     """Return a reason that replaces ``err`` if the cause is found, or else text to append to it."""
     if not has_passed and (cause := await find_mismatch(monitor, trust, err, pace)):
@@ -76,10 +85,21 @@ async def diagnose(
         body_text = await _body_excerpt(monitor, trust, names, pace)
         return f'; received "{body_text}"' if body_text else ""
     if is_website_check(monitor):
-        return ""
+        return await _cache_note(monitor, names, trust, pace) if is_application_failure(err) else ""
     return _advice(monitor, err) or await explain(
-        monitor, names, trust, err, has_passed=has_passed, pace=pace
+        monitor, names, trust, err, has_passed=has_passed, pace=pace, refusals=refusals
     )
+
+
+async def _cache_note(
+    monitor: Monitor, names: Collection[str], trust: TrustStore, pace: Pace
+) -> str:
+    """Return a note if a website that has failed with a changing query passes without it."""
+    with trio.move_on_after(monitor.timeout_s):
+        result = await http.check(monitor, trust, names, pace=pace)
+        if result.healthy and is_page_status(result.http_status):
+            return CACHE_NOTE
+    return ""
 
 
 def _advice(monitor: Monitor, reason: Reason) -> str:
@@ -96,6 +116,7 @@ async def explain(
     *,
     has_passed: bool,
     pace: Pace = unpaced,
+    refusals: RefusalLedger | None = None,
 ) -> str:
     """Return diagnostic text to append to the ``reason`` of a check with a bad response.
 
@@ -106,12 +127,9 @@ async def explain(
     if not any((monitor.path, reason.redirected_to)) and reason.kind == "status":
         path_note = f" for the default path {DEFAULT_PATH}"
     if not has_passed and http.body_regex_of(monitor) is None:
-        for variant, settings in _variants(monitor, names):
-            if reason.may_be_rate_limit:
-                await trio.sleep(REQUEST_GAP_S)
-            with trio.move_on_after(monitor.timeout_s):
-                if (await http.check(variant, trust, names, pace=pace)).healthy:
-                    return f"{path_note}; the check passes with {' and '.join(settings)}"
+        refusals = refusals or RefusalLedger()
+        if settings := await _find_passing_settings(monitor, names, trust, reason, pace, refusals):
+            return f"{path_note}; the check passes with {' and '.join(settings)}"
     if not has_passed and (fix := _likely_fix(reason)):
         return f"; {fix}"
     if reason == NOT_HTTP_RESULT.reason:
@@ -129,6 +147,34 @@ async def explain(
         return f'{path_note}, body "{body_text}"'
     source_note = "" if monitor.path else f" from the default path {DEFAULT_PATH}"
     return f'; received "{body_text}"{source_note}'
+
+
+async def _find_passing_settings(
+    monitor: Monitor,
+    names: Collection[str],
+    trust: TrustStore,
+    reason: Reason,
+    pace: Pace,
+    refusals: RefusalLedger,
+) -> list[str]:
+    """Return the settings of the first variant that passes, while the address may get trials."""
+    for variant, settings in _variants(monitor, names):
+        if reason.may_be_rate_limit:
+            await trio.sleep(REQUEST_GAP_S)
+        if not refusals.begin_trial(monitor.host, mono_s(), monitor.timeout_s):
+            break
+        result = timed_out(monitor.timeout_s)
+        with trio.move_on_after(monitor.timeout_s):
+            result = await http.check(variant, trust, names, pace=pace)
+        # A 404 for the front page adds nothing to those that the check itself gets.
+        is_guess = variant.path != monitor.path and reason.status != HTTP_NOT_FOUND
+        was_refused = is_refusal(
+            result.http_status, plain_status=reason.status, is_guessed_path=is_guess
+        )
+        refusals.end_trial(monitor.host, mono_s(), was_refused=was_refused)
+        if result.healthy:
+            return settings
+    return []
 
 
 def _likely_fix(reason: Reason) -> str | None:

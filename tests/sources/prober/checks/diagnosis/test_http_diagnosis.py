@@ -9,6 +9,7 @@ import trio
 import trustme
 
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import CheckKind, Monitor
 from dnslb.model.votes.health import DOWN, Report
@@ -20,6 +21,7 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import NOT_HTTP_RESULT
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.refusals import RefusalLedger
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS
@@ -60,6 +62,27 @@ async def check_and_diagnose(
         return str(reason) + await http_diagnosis.explain(
             monitor, LB_NAMES, trust_store or TrustStore(), reason, **diagnose_options
         )
+
+
+@pytest.mark.parametrize("refusal", ["401 Unauthorized", "403 Forbidden", "404 Not Found"])
+async def test_diagnoses_of_an_address_provoke_one_refusal(refusal: str) -> None:
+    refused_hosts = []
+
+    def respond(path: str, host: str) -> bytes:
+        if path != "/":
+            return http_response("500 Internal Server Error")
+        refused_hosts.append(host)
+        return http_response(refusal)
+
+    refusals = RefusalLedger()
+    async with endpoints.run_endpoint(make_handler(respond)) as port:
+        for name in ("a.example.org", "b.example.org"):
+            monitor = Monitor("http", "127.0.0.1", port, host_header=name)
+            reason = Reason("status", status=500)
+            await http_diagnosis.explain(
+                monitor, LB_NAMES, TrustStore(), reason, has_passed=False, refusals=refusals
+            )
+    assert refused_hosts == ["a.example.org"]
 
 
 @pytest.mark.parametrize(
