@@ -17,7 +17,6 @@ KEY_PARTS_MAX = 16
 CONTAINERS_MAX = 200_000
 """The most tables and lists: ten for each of 20,000 names. `tomllib` needs 1 kB for each."""
 _OVERLONG_KEY_RE = re.compile(r"\.[^.\n\[\]{},=]*+" * KEY_PARTS_MAX)
-_ERROR_POSITION_RE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
 _WORD_START_RE = re.compile(r"(?<![^\s=,\[{])[^\s=,\[{]*+\Z")
 _WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
@@ -43,23 +42,23 @@ def parse_document(name: str, text: str) -> TomlDocument | Problem:
         return TomlDocument(name, text, tomllib.loads(text))
     except RecursionError:
         return Problem(name, "invalid TOML: lists or tables are nested too deeply")
-    except ValueError as error:
-        # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
-        message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
-        match = _ERROR_POSITION_RE.search(message)
-        reason = _ERROR_POSITION_RE.sub("", message)
-        reason = reason[:1].lower() + reason[1:]
-        if match is None:
-            return Problem(name, f"invalid TOML: {reason}")
-        line_number = int(match[1]) if match[1] else text.count("\n") + 1
-        column_text = f" at column {match[2]}" if match[2] else " at the end of the file"
-        line_text = text.split("\n")[line_number - 1]
-        hint = lookalike_hint(line_text.partition("#")[0])
-        hint = hint or _syntax_hint(line_text, int(match[2] or 0) - 1, reason)
-        if reason.startswith(("cannot overwrite", "cannot declare")):
-            reason = "the key or table on this line is already defined"
-            column_text = ""
-        return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
+    except tomllib.TOMLDecodeError as error:
+        return _syntax_problem(name, error)
+    except ValueError:  # from int(), and for surrogates
+        return Problem(name, "invalid TOML: invalid value")
+
+
+def _syntax_problem(name: str, error: tomllib.TOMLDecodeError) -> Problem:
+    reason = error.msg[:1].lower() + error.msg[1:]
+    is_at_end = error.pos >= len(error.doc)
+    column_text = " at the end of the file" if is_at_end else f" at column {error.colno}"
+    line_text = error.doc.split("\n")[error.lineno - 1]
+    hint = lookalike_hint(line_text.partition("#")[0])
+    hint = hint or _syntax_hint(line_text, -1 if is_at_end else error.colno - 1, reason)
+    if reason.startswith(("cannot overwrite", "cannot declare")):
+        reason = "the key or table on this line is already defined"
+        column_text = ""
+    return Problem(f"{name}:{error.lineno}", f"invalid TOML: {reason}{column_text}{hint}")
 
 
 def _size_problem(name: str, text: str) -> Problem | None:
@@ -166,8 +165,6 @@ _TOKEN_RE = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_ESCAPE_RE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL)
-_ESCAPED_CHARS = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 
 
 def locate_keys(text: str) -> dict[KeyPath, int]:
@@ -240,7 +237,8 @@ class _KeyLocator:
         key_parts = []
         while not self._is_punctuation(terminator):
             if not self._is_punctuation("."):
-                key_parts.append(_unquote_key(self._token_kind, self._token))
+                is_quoted = self._token_kind == "string"
+                key_parts.append(_unquote_key(self._token) if is_quoted else self._token)
             self._advance()
         return key_parts if self._token else []
 
@@ -302,12 +300,8 @@ def _tokenize(text: str) -> Iterator[tuple[str, str, int]]:
         yield "end", "", line_number
 
 
-def _unquote_key(kind: str, token: str) -> str:
-    if kind != "string" or token[0] == "'":
-        return token.strip("'") if kind == "string" else token
-    return _ESCAPE_RE.sub(_unescape, token[1:-1])
-
-
-def _unescape(match: re.Match[str]) -> str:
-    hex_digits = match[1] or match[2]
-    return chr(int(hex_digits, 16)) if hex_digits else _ESCAPED_CHARS.get(match[3], match[3])
+def _unquote_key(token: str) -> str:
+    try:
+        return next(iter(tomllib.loads(f"{token} = 0")), token)
+    except tomllib.TOMLDecodeError:  # Only an invalid document has such a key.
+        return token

@@ -85,6 +85,10 @@ def test_keys_are_located_with_crlf_line_endings() -> None:
     assert {path: line_by_key.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
 
 
+def test_key_with_the_escapes_of_toml_1_1_is_located() -> None:
+    assert locate_keys('a = 1\n"\\x41\\e" = 2') == {("a",): 1, ("A\x1b",): 2}
+
+
 TOML_KEYS = st.one_of(
     st.text("abcXYZ019_-", min_size=1, max_size=4),
     st.text(max_size=5)
