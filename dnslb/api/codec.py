@@ -7,6 +7,7 @@ All times are UTC, and no clock or time zone is read.
 """
 
 import json
+import math
 import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -18,11 +19,11 @@ REQUEST_BYTES_MAX = 256 * 1024
 """The largest request body that the daemon accepts."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# The calendar repeats every 400 years. Counting whole cycles separately keeps times outside the
-# years 1 to 9999, which a query can name, from overflowing `datetime`.
-_CYCLE_YEARS = 400
-_CYCLE_S = 146_097 * 86_400
-_TIME = r"(?as)(\d{4})-(\d\d)-(\d\d)[Tt ](.*)(?:[Zz]|([+-])(\d\d):(\d\d))"
+_MILLISECOND = timedelta(milliseconds=1)
+_MILLISECONDS_MIN = (datetime.min.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
+_MILLISECONDS_MAX = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
+# `datetime.fromisoformat` also takes other forms of ISO 8601, such as 24:00 or no offset.
+_TIME = r"(?ai)\d{4}-\d\d-\d\d[T ]([01]\d|2[0-3]):\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)"
 
 
 class Malformed(ValueError):
@@ -51,54 +52,38 @@ def decode(data: bytes, bytes_max: int = BODY_BYTES_MAX) -> object:
 def to_time(wall_s: float) -> str:
     """Format a Unix timestamp as RFC 3339 in UTC, to the millisecond: ``2026-01-31T03:12:00.250Z``.
 
-    Whole seconds are written without a fraction.
+    Whole seconds are written without a fraction. A query can name a time outside the years 1 to
+    9999, which becomes the nearest one inside them.
     """
-    hour_count, milliseconds = divmod(round(wall_s * 1000), 3_600_000)
-    minute, milliseconds = divmod(milliseconds, 60_000)
-    second, milliseconds = divmod(milliseconds, 1000)
-    fraction = f".{milliseconds:03}" if milliseconds else ""
-    return f"{_date_and_hour(hour_count)}:{minute:02}:{second:02}{fraction}Z"
-
-
-@lru_cache(maxsize=256)
-def _date_and_hour(hour_count: int) -> str:
-    """Format an hour since the epoch as ``2026-01-31T03``. The cache holds those of a week."""
-    cycle_count, hours = divmod(hour_count, _CYCLE_S // 3600)
-    utc_time = _EPOCH + timedelta(hours=hours)
-    return f"{utc_time.year + cycle_count * _CYCLE_YEARS:04}-{utc_time:%m-%dT%H}"
+    milliseconds = min(max(round(wall_s * 1000), _MILLISECONDS_MIN), _MILLISECONDS_MAX)
+    precision = "milliseconds" if milliseconds % 1000 else "seconds"
+    text = (_EPOCH + milliseconds * _MILLISECOND).isoformat(timespec=precision)
+    return text.replace("+00:00", "Z")
 
 
 @lru_cache(maxsize=128)  # The changes and endpoints of one failover share their time.
 def from_time(text: str) -> float:
     """Parse an RFC 3339 time with ``Z`` or an offset into a Unix timestamp. Raises `Malformed`."""
     try:
-        if (match := re.fullmatch(_TIME, text)) is None:
+        if re.fullmatch(_TIME, text) is None:
             raise ValueError
-        year, month, day, clock, sign, offset_hours, offset_mins = match.groups("0")
-        cycle_count, years_into_cycle = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
-        date = datetime(_EPOCH.year + years_into_cycle, int(month), int(day), tzinfo=UTC)
-        offset_s = (int(offset_hours) * 3600 + int(offset_mins) * 60) * (-1 if sign == "-" else 1)
-        return date.timestamp() + cycle_count * _CYCLE_S + to_second_of_day(clock) - offset_s
+        if text[16:19] == ":60":  # RFC 3339 allows a leap second, but `datetime` does not.
+            return from_time(f"{text[:16]}:59{text[19:]}") + 1
+        return datetime.fromisoformat(text.upper()).timestamp()
     except ValueError:
         raise Malformed(
             f"{text[:40]!r} is not an RFC 3339 time like 2026-01-31T03:12:00Z"
         ) from None
 
 
+def time_key(text: str | None) -> float:
+    """Return the sort key of a time; a missing one is the earliest.
+
+    As text, ``03:12:00Z`` would follow ``03:12:00.250Z``.
+    """
+    return from_time(text) if text else -math.inf
+
+
 def to_second_of_day(clock: str) -> float:
     """Parse ``HH:MM`` or ``HH:MM:SS[.fff]`` into seconds since midnight. Raises ValueError."""
-    whole_seconds, dot, fraction = clock.partition(".")
-    numbers = [_number(part) for part in whole_seconds.split(":")]
-    if any(len(part) != 2 for part in whole_seconds.split(":")) or (dot and len(numbers) != 3):
-        raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
-    hour, minute, second = (*numbers, 0) if len(numbers) == 2 else numbers
-    if hour > 23 or minute > 59 or second > 60:
-        raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
-    fraction_s = _number(fraction[:9]) / 10 ** len(fraction[:9]) if dot else 0.0
-    return hour * 3600 + minute * 60 + second + fraction_s
-
-
-def _number(text: str) -> int:
-    if not (text.isascii() and text.isdecimal()):
-        raise ValueError
-    return int(text)
+    return from_time(f"1970-01-01T{clock}Z")

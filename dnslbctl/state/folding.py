@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from dnslb.api.codec import from_time
+from dnslb.api.codec import from_time, time_key
 from dnslb.api.legacy_text import change_in_event
 from dnslb.api.server_names import (
     NO_SERVER_NAMES,
@@ -144,7 +144,7 @@ def fold_names[T](
 def history_cut_at(changes: Iterable[messages.Change]) -> str | None:
     """Return the time up to which the daemon may have discarded changes; None if it has all."""
     times = [c["created_at"] for c in changes if c["state"] not in ("held", "pending")]
-    return min(times) if len(times) >= FINISHED_CHANGES_MAX else None
+    return min(times, key=time_key) if len(times) >= FINISHED_CHANGES_MAX else None
 
 
 def _describe_change(

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from dnslb.api.codec import from_time
+from dnslb.api.codec import from_time, time_key
 from dnslb.api.server_names import group_by_server, server_list
 lazy from dnslb.api import messages
 
@@ -26,7 +26,7 @@ def routine_failures(
 ) -> list[RoutineFailure]:
     """Return the latest failures with which none of the incidents began, newest first."""
     failures = [*_failures_by_server(servers)]
-    failures.sort(key=lambda failure: failure.since, reverse=True)
+    failures.sort(key=lambda failure: time_key(failure.since), reverse=True)
     others = (f for f in failures if not any(_began_with(incident, f) for incident in incidents))
     return [*islice(others, FAILURES_MAX)]
 
@@ -38,7 +38,7 @@ def _failures_by_server(rows: Iterable[messages.ServerAvailability]) -> Iterator
     for server, addresses in group_by_server(by_address, names).items():
         outages = [(a, outage) for a in addresses for outage in by_address[a]["recent_outages"]]
         for group in _overlapping(outages):
-            since = min(outage["since"] for outage in group.values())
+            since = min((outage["since"] for outage in group.values()), key=time_key)
             yield RoutineFailure(
                 server, since, _last_end(group.values()), server_list(group, names)
             )
@@ -49,10 +49,10 @@ def _overlapping(
 ) -> list[dict[str, messages.ServerOutage]]:
     """Group the outages that overlap, with at most one for each address in a group."""
     groups: list[dict[str, messages.ServerOutage]] = []
-    for address, outage in sorted(outages, key=lambda pair: pair[1]["since"]):
+    for address, outage in sorted(outages, key=lambda pair: time_key(pair[1]["since"])):
         if groups and address not in groups[-1]:
             end = _last_end(groups[-1].values())
-            if end is None or outage["since"] <= end:
+            if end is None or from_time(outage["since"]) <= from_time(end):
                 groups[-1][address] = outage
                 continue
         groups.append({address: outage})
@@ -61,7 +61,7 @@ def _overlapping(
 
 def _last_end(outages: Iterable[messages.ServerOutage]) -> str | None:
     ends = [outage["ended_at"] for outage in outages]
-    return None if None in ends else max(filter(None, ends))
+    return None if None in ends else max(ends, key=time_key)
 
 
 def _began_with(incident: messages.IncidentRecord, failure: RoutineFailure) -> bool:

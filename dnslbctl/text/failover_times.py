@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.api.codec import from_time
+from dnslb.api.codec import from_time, time_key
 from dnslb.api.server_names import (
     NO_SERVER_NAMES,
     server_list,
@@ -16,7 +16,7 @@ FAILOVER_SAMPLES_MAX = 15
 def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
     """Return the latest failover times as the daemon measured them, the newest last."""
     samples = sorted(
-        (change["applied_at"] or "", seconds)
+        (time_key(change["applied_at"]), seconds)
         for change in changes
         if (seconds := change["failover_seconds"]) is not None
     )
@@ -38,7 +38,7 @@ def describe_cached_failures(
     withdrawn_keys: set[tuple[str, str]] = set()
     replica_cached_names: set[str] = set()
     applied_changes = (change for change in changes if change["applied_at"])
-    for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
+    for change in sorted(applied_changes, key=lambda change: time_key(change["applied_at"])):
         name = change["name"]
         expiry = change["cached_until"]
         # Keep the latest expiry: a response cached before an earlier change may have had a longer

@@ -6,7 +6,15 @@ from datetime import UTC, datetime, timedelta, timezone
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.api.codec import Malformed, decode, encode, from_time, to_second_of_day, to_time
+from dnslb.api.codec import (
+    Malformed,
+    decode,
+    encode,
+    from_time,
+    time_key,
+    to_second_of_day,
+    to_time,
+)
 
 TIMESTAMPS_MS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9999
 
@@ -61,6 +69,19 @@ def test_invalid_timestamp_is_malformed(text: str) -> None:
         from_time(text)
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["2016-12-31T23:59:60Z", "2017-01-01t00:00z", "2017-01-01 01:00:00.000000000+01:00"],
+)
+def test_leap_second_and_other_spellings_are_understood(text: str) -> None:
+    assert to_time(from_time(text)) == "2017-01-01T00:00:00Z"
+
+
+def test_whole_second_sorts_before_its_fractions() -> None:
+    times = [None, "2026-01-31T03:12:00Z", "2026-01-31T03:12:00.250Z", "2026-01-31T03:12:01Z"]
+    assert sorted(times, key=time_key, reverse=True) == times[::-1]
+
+
 def test_time_of_day_is_parsed_and_validated() -> None:
     assert to_second_of_day("03:12") == 3 * 3600 + 12 * 60
     assert to_second_of_day("23:59:59.5") == 86399.5
@@ -110,8 +131,8 @@ def test_nothing_beyond_the_limit_is_decoded() -> None:
 @pytest.mark.parametrize(
     ("text", "utc_text"),
     [
-        ("0001-01-01T00:00:00+01:00", "0000-12-31T23:00:00Z"),
-        ("9999-12-31T23:30:00-01:00", "10000-01-01T00:30:00Z"),
+        ("0001-01-01T00:00:00+01:00", "0001-01-01T00:00:00Z"),
+        ("9999-12-31T23:30:00-01:00", "9999-12-31T23:59:59.999Z"),
     ],
 )
 def test_times_outside_the_range_of_datetime_do_not_overflow(text: str, utc_text: str) -> None:

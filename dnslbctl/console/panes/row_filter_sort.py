@@ -3,10 +3,12 @@
 A filter is a list of words that must all occur in a row's text, in any order and ignoring case.
 """
 
+import math
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
+from dnslb.api.codec import time_key
 from dnslb.api.server_names import (
     group_by_server,
 )
@@ -107,12 +109,12 @@ def _sorted_keys(balancer: BalancerModel, sort_order: str) -> Sequence[RowKey]:
     if sort_order == BY_NAME:
         pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
     else:
-        pairs.sort(key=lambda pair: pair[1].since, reverse=True)
+        pairs.sort(key=lambda pair: time_key(pair[1].since), reverse=True)
     return [key for key, _ in pairs]
 
 
-def _last_change_time(balancer: BalancerModel) -> str:
-    return max((row.since for row in balancer.rows), default="")
+def _last_change_time(balancer: BalancerModel) -> float:
+    return max((time_key(row.since) for row in balancer.rows), default=-math.inf)
 
 
 def member_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
@@ -138,7 +140,9 @@ def matching_changes(
     newest first.
     """
     rank_by_state = {state: rank for rank, state in enumerate((*OPEN_STATES, *_FINISHED_STATES))}
-    changes = sorted(model.newest_by_id.values(), key=lambda c: c["created_at"], reverse=True)
+    changes = sorted(
+        model.newest_by_id.values(), key=lambda c: time_key(c["created_at"]), reverse=True
+    )
     if sort_order == BY_NAME:
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort_order != SORT_NEWEST_FIRST:

@@ -9,6 +9,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Vertical
 
 from dnslb.api import messages
+from dnslb.api.codec import time_key
 from dnslbctl.client import Failed, Reply
 from dnslbctl.console import background
 from dnslbctl.console.screens.base import OverlayScreen
@@ -91,11 +92,11 @@ class IncidentsScreen(OverlayScreen):
 
     def _show_rows(self, failures: Sequence[RoutineFailure]) -> None:
         """List the rows. The key of an incident is its index, and a failure is its own key."""
-        ranks: dict[Hashable, tuple[bool, str]] = {
-            index: (incident["state"] == "open", incident["since"])
+        ranks: dict[Hashable, tuple[bool, float]] = {
+            index: (incident["state"] == "open", time_key(incident["since"]))
             for index, incident in enumerate(self._incidents)
         }
-        ranks |= {failure: (False, failure.since) for failure in failures}
+        ranks |= {failure: (False, time_key(failure.since)) for failure in failures}
         self._rows.show_rows(sorted(ranks, key=ranks.__getitem__, reverse=True), by_user=True)
 
     def _cells(self, key: int | RoutineFailure) -> Sequence[Span]:
