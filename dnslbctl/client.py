@@ -14,6 +14,7 @@ lazy import unicodedata
 lazy import urllib.parse
 
 from dnslb.api.codec import BODY_BYTES_MAX, Malformed, decode, encode
+from dnslb.api.host_port import split_host_port
 from dnslb.api.version import (
     MISSING_HEADER,
     PREFIX,
@@ -544,12 +545,8 @@ def _strip_common_text(why: str, member: str) -> str:
 
 def split_address(text: str) -> tuple[str, int]:
     """Split `host:port` or `[v6]:port` into host and port, raising ValueError if malformed."""
-    host, colon, port = text.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        colon = ""
-    if not (colon and host and host.isprintable() and port.isascii() and port.isdecimal()):
+    host, port = split_host_port(text)
+    if not (host and host.isprintable() and port and port.isascii() and port.isdecimal()):
         raise ValueError(
             f"invalid address {text[:80]!r}; expected host:port, such as fra-1:3648 or "
             "[2001:db8::1]:3648"

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import trio
 
+from dnslb.api.host_port import split_host_port
 from dnslb.errors import LocalError
 from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import exists
@@ -38,10 +39,8 @@ def split_address(text: str, *, host: str = LOOPBACK_IP) -> tuple[str, int]:
 
     ``host`` is the default if the text has none. Raises ValueError for invalid input.
     """
-    name, colon, port_text = text.rpartition(":")
-    if colon and name.startswith("[") and name.endswith("]"):
-        name = name[1:-1]
-    elif ":" in name or "[" in name or "]" in name:
+    name, port_text = split_host_port(text if ":" in text else f":{text}")
+    if port_text is None or "[" in name or "]" in name:
         raise ValueError(f"{text!r}: write an IPv6 address with a port as [address]:port")
     if not (port_text.isascii() and port_text.isdecimal()) or int(port_text) > 65535:
         raise ValueError(

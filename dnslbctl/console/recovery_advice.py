@@ -11,6 +11,7 @@ from typing import NamedTuple
 from dnslb.api import messages
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.api.host_port import split_host_port
 from dnslb.api.legacy_text import step_without_command
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
@@ -161,7 +162,7 @@ class RecoveryAdvisor:
         it.
         """
         leader = self.model.status["leader"]
-        host = (self._member_address(member) or "").rpartition(":")[0].strip("[]")
+        host, _ = split_host_port(self._member_address(member) or "")
         if leader is None or not host:
             return []
         on_leader = f"on {self._name_with_host(leader['id'])}: compare the configuration files"
@@ -200,7 +201,7 @@ class RecoveryAdvisor:
     def _dns_server_start_steps(self, server: str | None) -> list[RecoveryStep]:
         if server is None:
             return _bind_start_steps("the DNS server")
-        host, port = _split_host_port(server)
+        host, port = split_host_port(server)
         steps = _bind_start_steps(host)
         zones = self.model.status["zones"]
         return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
@@ -212,7 +213,7 @@ class RecoveryAdvisor:
         zones = self.model.status["zones"]
         lags = (lag for z in zones if z["name"] == key.zone for lag in z["lagging"])
         lag = next((lag for lag in lags if lag["server"] == key.server), None)
-        host, port = _split_host_port(key.server_address)
+        host, port = split_host_port(key.server_address)
         missing_record = lag["names"][0].split() if lag and lag["names"] else [key.zone, "SOA"]
         steps = self._dig_step(host, port, *missing_record)
         if lag is None or lag["silent"]:
@@ -220,13 +221,13 @@ class RecoveryAdvisor:
         purpose = f"on {host}: check the logs for zone transfer errors"
         return [*steps, _step(purpose, *_journalctl_command("named"))]
 
-    def _dig_step(self, host: str, port: str, name: str, rtype: str) -> list[RecoveryStep]:
+    def _dig_step(self, host: str, port: str | None, name: str, rtype: str) -> list[RecoveryStep]:
         """Return a step that queries a name server from the leader, which is the member that
         verifies DNS.
         """
         if (leader := self.model.status["leader"]) is None:
             return []
-        argv = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
+        argv = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port or "53", name, rtype)
         return [self._host_step(leader["id"], "query the name server", *argv)]
 
     # ------------------------------------------------------------------------- members and agents
@@ -253,20 +254,12 @@ class RecoveryAdvisor:
         return "dnslb-agent" if self._member_address(name) is None else "dnslb"
 
     def _name_with_host(self, name: str) -> str:
-        host = (self._member_address(name) or "").rpartition(":")[0].strip("[]")
+        host, _ = split_host_port(self._member_address(name) or "")
         return f"{name} ({host})" if host else name
 
     def _member_address(self, name: str) -> str | None:
         """Return a member's Raft address, or None if `name` is not a member."""
         return next((m["address"] for m in self.model.members if m["id"] == name), None)
-
-
-def _split_host_port(address: str) -> tuple[str, str]:
-    """Split a name server's address, such as `192.0.2.53` or `[2001:db8::1]:5353`."""
-    if address.startswith("[") or address.count(":") == 1:
-        host, _, port = address.rpartition(":")
-        return host.strip("[]"), port
-    return address, "53"
 
 
 def _bind_start_steps(host: str, purpose: str = "start BIND") -> list[RecoveryStep]:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
+from dnslb.api.host_port import split_host_port
 from dnslb.api.text import join_limited
 from dnslb.config.config import Config
 from dnslb.config.syntax.flag_types import URL, Address, flags_of
@@ -27,7 +28,7 @@ class _Setting(NamedTuple):
 
 def loopback_warnings(config: Config, member_addresses: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each setting that points to loopback, unless all members share a host."""
-    hosts = {address.rpartition(":")[0].strip("[]") for address in member_addresses}
+    hosts = {split_host_port(address)[0] for address in member_addresses}
     if len(hosts) == 1 or all(map(is_loopback, hosts)):
         return
     for label, host, effect in dict.fromkeys(_settings(config)):

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from dnslb.api.host_port import split_host_port
 from dnslb.cli.certificates.ca import (
     CertificateAuthority,
     CertificateRequest,
@@ -33,6 +34,7 @@ from dnslb.config.host_requirements import Requirement, host_requirements
 from dnslb.config.syntax.toml_values import toml_value
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
+from dnslb.net.listeners import join_address
 from dnslb.net.system.path_checks import exists
 
 REPORT_PORT = 8443
@@ -73,7 +75,7 @@ def create_cluster(
         create_ca(directory, CA_DAYS, wall_s())
     builder.create_host_files(inventory.ids)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
-    if agents and len({address.rpartition(":")[0] for address in members.values()}) < len(members):
+    if agents and len({split_host_port(a)[0] for a in members.values()}) < len(members):
         print(
             f"Warning: members on the same host cannot all listen for agents on port {REPORT_PORT}"
             ". After joining, change healthd-listen on them, and --upstream on the agents."
@@ -290,8 +292,8 @@ class _HostFileBuilder:
 
     def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         address = self._cluster.members[name]
-        host, _, _ = address.rpartition(":")
-        keypair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
+        host, _ = split_host_port(address)
+        keypair = authority.issue_in_memory(CertificateRequest(name, "member", (host,)))
         self._certificate_expires_at = keypair.expires_at
         files = {f"{SECRETS}/{filename}": content for filename, content in self._key_files.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate_pem
@@ -329,9 +331,9 @@ class _HostFileBuilder:
         if hosts.may_bootstrap(name):
             settings["raft-first-members"] = [f"{id_}={hosts.members[id_]}" for id_ in hosts.first]
         if hosts.voting:
-            host, _, _ = hosts.members[name].rpartition(":")
+            host, _ = split_host_port(hosts.members[name])
             settings["agents"] = list(hosts.voting)
-            settings["healthd-listen"] = f"{host}:{REPORT_PORT}"
+            settings["healthd-listen"] = join_address(host, REPORT_PORT)
             names = zip(("ca", "crt", "key"), HEALTHD_TLS_COPY_NAMES.values(), strict=True)
             settings.update({f"healthd-{suffix}": f"{secret_dir}/{name}" for suffix, name in names})
         return settings
@@ -339,8 +341,9 @@ class _HostFileBuilder:
     def _agent_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         keypair = authority.issue_in_memory(CertificateRequest(name, "agent"))
         self._certificate_expires_at = keypair.expires_at
-        hostnames = (address.rpartition(":")[0] for address in self._cluster.members.values())
-        upstream_flags = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hostnames)
+        hostnames = (split_host_port(address)[0] for address in self._cluster.members.values())
+        upstreams = (join_address(host, REPORT_PORT) for host in hostnames)
+        upstream_flags = " ".join(f"-upstream https://{upstream}" for upstream in upstreams)
         files = {
             AGENT_ENV: f"AGENT_FLAGS=-name {name} {upstream_flags}\n".encode(),
             f"{AGENT}/ca.crt": authority.certificate_pem,

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, cast, overload
 from urllib.parse import urlsplit
 
+from dnslb.api.host_port import split_host_port
 from dnslb.api.text import join_words
 from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
@@ -293,13 +294,13 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
 
     def read(text: str) -> Address:
         text = text.strip()
-        host, colon, port = text.rpartition(":")
-        is_unbracketed_v6 = ":" in host and not (host.startswith("[") and host.endswith("]"))
-        if default_port is not None and (not colon or is_unbracketed_v6 or text.endswith("]")):
+        host, port = split_host_port(text)
+        if port is None and default_port is not None:
             return Address(_parse_host(text), default_port)
-        if is_unbracketed_v6 or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
+        if port is None or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise ValueError
-        return Address(_parse_host(host), int(port))
+        parse_host = _parse_ip_address if text.startswith("[") else _parse_host
+        return Address(parse_host(host), int(port))
 
     if default_port is None:
         return ValueKind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)

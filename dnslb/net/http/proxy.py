@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import urlsplit
 from urllib.request import getproxies
 
+from dnslb.api.host_port import split_host_port
 from dnslb.errors import ConfigError
 
 _UPPERCASE_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
@@ -70,26 +71,12 @@ def _bypasses_proxy(host: str, port: int, no_proxy: str) -> bool:
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     for entry in no_proxy.lower().replace(",", " ").split():
-        name, entry_port = _split_host_port(entry)
-        if entry_port not in (None, port):
+        name, entry_port = split_host_port(entry)
+        if entry_port and entry_port != str(port):
             continue
         if entry == "*" or (_in_network(address, name) if address else _matches_domain(host, name)):
             return True
     return False
-
-
-def _split_host_port(entry: str) -> tuple[str, int | None]:
-    """Split a `NO_PROXY` entry into host and port.
-
-    Networks and bare IPv6 addresses have no port.
-    """
-    try:
-        parts = urlsplit(f"//{entry}")
-        if "/" not in entry and (entry.startswith("[") or entry.count(":") == 1):
-            return parts.hostname or "", parts.port
-    except ValueError:
-        pass
-    return entry, None
 
 
 def _in_network(address: IPv4Address | IPv6Address, network: str) -> bool:

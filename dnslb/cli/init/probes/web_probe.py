@@ -9,6 +9,7 @@ from http import HTTPStatus
 
 import trio
 
+from dnslb.api.host_port import split_host_port
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.cli.init.probes.application_client import SendError, status_of
@@ -246,7 +247,7 @@ class WebProber:
         """
         transport = self._send_with_proxy_header if proxy_protocol else self._send_request
         send = partial(self._send_within_budget, partial(transport, auto_check, host))
-        proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
+        proxy = await trio.to_thread.run_sync(read_local_proxy, split_host_port(host)[0])
         return await find_application_check(
             send, addresses, path, host, proxy, self._budget.confirm_limiter, may_guess=may_guess
         )
@@ -336,7 +337,7 @@ class WebProber:
         headers = {"Host": host, "Accept": "*/*", "Connection": "close", **headers}
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
-            name = host.partition(":")[0]
+            name, _ = split_host_port(host)
             request = client.build_request("GET", url, headers=headers, server_name=name)
             return await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=bytes_max)
         except ResponseTooLarge as failure:

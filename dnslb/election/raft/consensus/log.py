@@ -41,6 +41,7 @@ class RaftServer:
             raise InvalidValue(
                 f"invalid member id {self.id!r}: must be 1 to 128 letters, digits, '.', '_' or '-'"
             )
+        # A stored IPv6 address may lack the brackets that `split_host_port` needs.
         host, _, port = self.address.rpartition(":")
         is_valid_address = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
         if not is_valid_address or len(self.address) > ADDRESS_LENGTH_MAX:
