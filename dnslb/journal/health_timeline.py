@@ -8,6 +8,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from dnslb.api.legacy_text import OTHER_PRIORITY_SUFFIX
+from dnslb.api.servers import is_spare
 from dnslb.errors import InvalidValue
 from dnslb.journal.codec.line_format import (
     AnyLine,
@@ -19,7 +21,7 @@ from dnslb.journal.codec.line_format import (
 from dnslb.journal.reader import OnSkip
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.views.status import LoadBalancerState
-from dnslb.model.votes.availability import DrainPeriod, StateTransition, Timelines
+from dnslb.model.votes.availability import DrainPeriod, RecordedState, StateTransition, Timelines
 from dnslb.model.votes.health import VerdictState
 
 _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
@@ -30,6 +32,11 @@ _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
 }
 _IPV4_ID = "IPv4"
 """Stands for all IPv4 addresses of a dual-stack name, in place of an endpoint's id."""
+_OUTAGE_S_MIN = 0.001
+_SPARE_GAP_S = 60.0
+"""A replica's check counts as failed whenever its name has no primary, as at startup or during a
+switchover. For up to this long, that is no outage of the replica.
+"""
 
 
 class HealthChange(msgspec.Struct, array_like=True, gc=False):
@@ -40,7 +47,7 @@ class HealthChange(msgspec.Struct, array_like=True, gc=False):
     """The load balancer; "" if lines are missing here, which ends all timelines."""
     endpoint_id: str = ""
     """The endpoint; "" for the load balancer as a whole."""
-    state: VerdictState | None = None
+    state: RecordedState | None = None
     """None if it is no longer monitored."""
     since_wall: float = 0.0
     """When the state began, which may be before the file."""
@@ -55,6 +62,8 @@ class HealthChangeCollector:
         self._on_skip = on_skip
         self._latest_by_lb: dict[str, dict[str, HealthChange]] = {}
         self._valid_ids: set[str] = set()
+        # A name's state decides whether these are spares, but a line omits unchanged endpoints.
+        self._failed_by_lb: dict[str, dict[str, EndpointLine]] = {}
 
     def add_line(self, line: AnyLine, last_step_wall: float) -> None:
         match line:
@@ -62,18 +71,21 @@ class HealthChangeCollector:
                 self._add(HealthChange(wall, name, "", _HEALTH_BY_LB_STATE[line.state], wall))
                 if line.ipv4 or _IPV4_ID in self._latest_by_lb[name]:
                     self._add(HealthChange(wall, name, _IPV4_ID, line.ipv4, wall))
-                for endpoint in line.endpoints:
-                    self._add_endpoint(wall, name, endpoint)
                 self._remove(wall, name, line.gone)
+                endpoints = self._failed_by_lb.pop(name, {})
+                endpoints.update((endpoint.id, endpoint) for endpoint in line.endpoints)
+                for endpoint in endpoints.values():
+                    self._add_endpoint(line, endpoint)
             case LoadBalancerRemovedLine(wall=wall, name=name):
                 self._remove(wall, name, [*self._latest_by_lb.get(name, ())])
             case CorruptionMarker() if self._latest_by_lb or not self.changes:
                 self._latest_by_lb.clear()
+                self._failed_by_lb.clear()
                 self.changes.append(HealthChange(last_step_wall, ""))
             case _:
                 pass
 
-    def _add_endpoint(self, wall: float, lb: str, line: EndpointLine) -> None:
+    def _add_endpoint(self, lb: LoadBalancerLine, line: EndpointLine) -> None:
         if line.id not in self._valid_ids:
             try:
                 EndpointSpec.from_id(line.id)
@@ -85,10 +97,15 @@ class HealthChangeCollector:
         # no override.
         has_drain = line.override is not None and line.override.kind == "drain"
         is_drained = has_drain or line.counts_as == "drained"
-        self._add(HealthChange(wall, lb, line.id, line.state, line.since_wall, is_drained))
+        state: RecordedState = line.state
+        if line.state == "down":
+            self._failed_by_lb.setdefault(lb.name, {})[line.id] = line
+            state = "spare" if _is_expected_failure(line, lb.state) else "down"
+        self._add(HealthChange(lb.wall, lb.name, line.id, state, line.since_wall, is_drained))
 
     def _remove(self, wall: float, lb: str, endpoint_ids: Iterable[str]) -> None:
         for endpoint_id in endpoint_ids:
+            self._failed_by_lb.get(lb, {}).pop(endpoint_id, None)
             if endpoint_id in self._latest_by_lb[lb]:
                 self._add(HealthChange(wall, lb, endpoint_id, None, wall))
 
@@ -101,6 +118,17 @@ class HealthChangeCollector:
             change.since_wall = round(change.since_wall, 3)
             latest_by_endpoint[change.endpoint_id] = change
             self.changes.append(change)
+
+
+def _is_expected_failure(line: EndpointLine, lb_state: LoadBalancerState) -> bool:
+    """Return whether a failed check is a spare's, or tests a role that its server does not have."""
+    return line.reason.endswith(OTHER_PRIORITY_SUFFIX) or is_spare(
+        line.state,
+        line.counts_as,
+        lb_state,
+        is_published=line.published,
+        has_override=line.override is not None,
+    )
 
 
 class TimelineBuilder:
@@ -143,15 +171,20 @@ class TimelineBuilder:
             timelines_by_endpoint = self.timelines_by_lb.setdefault(change.lb, {})
             timeline = timelines_by_endpoint.setdefault(change.endpoint_id, [])
         if timeline:
+            _close_spare_gap(timeline, change)
             last_wall, last_state = timeline[-1]
             if change.state == last_state:
                 return
             # A failure dates from its address's, which may be older than this state.
-            at_wall = change.wall if change.state == "down" else change.since_wall
+            at_wall = change.wall if change.state in ("down", "spare") else change.since_wall
             # Drop the previous state if it had zero duration or ended before the requested period.
             if at_wall <= last_wall:
                 at_wall = last_wall
                 timeline.pop()
+            if change.state == "spare" and timeline and timeline[-1][1] == "up":
+                # It has failed and was withdrawn at once, which is still an outage.
+                timeline.append((at_wall, "down"))
+                at_wall += _OUTAGE_S_MIN
         else:
             at_wall = max(change.since_wall, self._since_wall)
         timeline.append((at_wall, change.state))
@@ -188,6 +221,18 @@ class TimelineBuilder:
         for timeline in self._open_timelines.values():
             start = _start_of_last_run(timeline)
             timeline[start:] = [(wall + offset_s, state) for wall, state in timeline[start:]]
+
+
+def _close_spare_gap(timeline: list[StateTransition], change: HealthChange) -> None:
+    """Count the brief failure that ``change`` ends as spare time, if only the name had changed."""
+    start_wall, state = timeline[-1]
+    if state != "down" or change.state == "down" or change.wall - start_wall > _SPARE_GAP_S:
+        return
+    earlier_state = timeline[-2][1] if len(timeline) > 1 else None
+    if earlier_state == "spare":
+        timeline.pop()
+    elif change.state == "spare" and earlier_state != "up":
+        timeline[-1] = start_wall, "spare"
 
 
 def _start_of_last_run(timeline: list[StateTransition]) -> int:

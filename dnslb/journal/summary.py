@@ -25,7 +25,7 @@ from dnslb.model.votes.availability import Withdrawal
 
 log = logging.getLogger(__name__)
 
-FORMAT_VERSION = 3
+FORMAT_VERSION = 4
 """Increase this whenever a summary of the same file would differ."""
 
 type _EventRow = tuple[int, float, str, dict[str, Any]]

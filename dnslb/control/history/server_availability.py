@@ -24,6 +24,7 @@ TIMELINE_SLICES = 168
 RECENT_OUTAGES_MAX = 10
 _LETTERS = {"down": "d", "partly-down": "p", "maintenance": "m", "up": "u"}
 _LETTERS_WORST_FIRST = "dpmu?"
+_STATES_BY_PRECEDENCE = ("down", "up", "maintenance", "unknown", "spare")
 
 
 class _Transition(NamedTuple):
@@ -99,7 +100,7 @@ def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition
                 passing_count += (value == "up") - (health[index] == "up")
                 health[index] = value
             counts[condition(index)] += 1
-        state = next((s for s in ("down", "up", "maintenance", "unknown") if counts[s]), None)
+        state = next((s for s in _STATES_BY_PRECEDENCE if counts[s]), None)
         state = "partly-down" if counts["down"] and counts["up"] else state
         yield _Transition(wall, state, passing_count > 0)
 
@@ -117,7 +118,7 @@ def _summarize(
     transitions.append(_Transition(until_wall, None))
     outages = _find_outages(transitions, was_recording)
     for (from_wall, state, _), (to_wall, _, _) in pairwise(transitions):
-        if state is None:
+        if state is None or state == "spare":
             continue
         seconds[state] += to_wall - from_wall
         if state != "unknown":
@@ -175,8 +176,9 @@ def _find_outages(
 ) -> list[_Outage]:
     """Return the outages, oldest first.
 
-    As for an endpoint, an outage lasts through a restart of dnslb or unknown health. Removing the
-    server ends it. So does a drain, but it continues afterwards if no check has passed meanwhile.
+    As for an endpoint, an outage lasts through a restart of dnslb or unknown health. It ends when
+    the server is removed or becomes a spare. A drain ends it too, but it continues afterwards if no
+    check has passed meanwhile.
     """
     outages: list[_Outage] = []
     until_wall = transitions[-1].wall
@@ -191,7 +193,7 @@ def _find_outages(
             continue
         if state is None and not _was_removed(wall, following.wall, until_wall, was_recording):
             continue
-        has_recovered = is_passing or state is None
+        has_recovered = is_passing or state in (None, "spare")
         if outages[-1].end_wall is None:
             outages[-1] = outages[-1]._replace(end_wall=wall)
     return outages

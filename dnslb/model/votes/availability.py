@@ -2,12 +2,16 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 lazy from statistics import median
 
-from dnslb.model.votes.health import VerdictState
+type RecordedState = Literal["up", "down", "unknown", "spare"]
+"""A health state, or "spare" while a check fails as a replica's does.
 
-type StateTransition = tuple[float, VerdictState | None]
+That time counts as neither up nor down, because the check cannot tell whether a replica works.
+"""
+
+type StateTransition = tuple[float, RecordedState | None]
 """A wall-clock time, and the health state that began then.
 
 The state is None while dnslb is not running or does not monitor the endpoint. A week's query
@@ -54,7 +58,7 @@ class HealthHistory(NamedTuple):
 class AvailabilityStats:
     """Accumulated uptime and outage statistics of one endpoint or load balancer.
 
-    An outage ends only when the state is up again, so neither a restart of dnslb nor a period of
+    An outage ends only when the state is up or spare, so neither a restart of dnslb nor a period of
     unknown state splits it in two. All instants must come from the same clock.
     """
 
@@ -73,7 +77,7 @@ class AvailabilityStats:
     """For each outage, the seconds from its start until the provider accepted the withdrawal."""
     covers_since: float | None = None
     """When the state was first recorded."""
-    state: VerdictState | None = None
+    state: RecordedState | None = None
     """The current state, which began at ``state_since_wall``."""
     state_since_wall: float = 0.0
     outage_since: float | None = None
@@ -94,7 +98,7 @@ class AvailabilityStats:
 
         return median(self.withdrawals_s)
 
-    def record_transition(self, state: VerdictState | None, at_wall: float) -> None:
+    def record_transition(self, state: RecordedState | None, at_wall: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
         if (elapsed_s := at_wall - self.state_since_wall) > 0:
             match self.state:
@@ -106,9 +110,9 @@ class AvailabilityStats:
                     self.down_s += elapsed_s
                     self._current_outage_s += elapsed_s
                     self.longest_outage_s = max(self.longest_outage_s, self._current_outage_s)
-                case None:
+                case "spare" | None:
                     pass
-        if state == "up":
+        if state in ("up", "spare"):
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
             self.outages += 1
