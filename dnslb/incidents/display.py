@@ -22,6 +22,8 @@ def shown_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
 def _shared_alert(problems: Sequence[Problem]) -> StatusAlert:
     """Return the alert that problems share, titled with only the names that are most affected."""
     alert = problems[0].alert
+    if alert.facts.parts:
+        alert = _without_unrelated_parts(alert, problems)
     worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]
     outages = [problem for problem in worst if problem.root.kind != Kind.HELD_WITHDRAWAL]
     names = sorted({problem.name for problem in outages or worst})
@@ -33,6 +35,22 @@ def _shared_alert(problems: Sequence[Problem]) -> StatusAlert:
     subject = outage_subject(sole_origin, alert.severity, names or alert.facts.names)
     facts = alert.facts._replace(shown_subject=subject, is_only_held=bool(worst) and not outages)
     return alert._replace(facts=facts)
+
+
+def _without_unrelated_parts(alert: StatusAlert, problems: Iterable[Problem]) -> StatusAlert:
+    """Return an outage's alert with the text of only those parts that ``problems`` are about."""
+    subjects = {problem.root.name for problem in problems}
+    parts = [part for part in alert.facts.parts if not subjects.isdisjoint(part.facts.covers)]
+    if len(parts) in (0, len(alert.facts.parts)):
+        return alert
+    facts = alert.facts._replace(
+        name=parts[0].facts.name,
+        held_ids=parts[0].facts.held_ids,
+        names=tuple(name for part in parts for name in part.facts.names),
+        affected_names=tuple(name for part in parts for name in part.facts.affected_names),
+    )
+    sentence = ". ".join(part.sentence for part in parts)
+    return alert._replace(sentence=sentence, next=parts[0].next, facts=facts)
 
 
 def stored_alert(incident: Incident) -> StatusAlert:
