@@ -96,6 +96,8 @@ LIMITER_ADVICE = (
     "expect to accept it"
 )
 """Ends the reason for a response that a limiter may have given."""
+CACHE_NOTE = "; the front page still loaded without a query, probably from a cache"
+"""Ends the reason of a website that fails only with the changing query, on all its servers."""
 
 
 class Reason(NamedTuple):

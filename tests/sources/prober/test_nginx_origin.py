@@ -23,11 +23,11 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import CACHE_NOTE
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor, Protocol
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks.diagnosis.http_diagnosis import CACHE_NOTE
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http

@@ -21,7 +21,7 @@ from dnslb.model.balancers.auto_checks import (
     is_website_check,
 )
 from dnslb.model.balancers.default_host import without_default_host
-from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import CACHE_NOTE, Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.sanitize_text import safe_excerpt
@@ -47,7 +47,6 @@ _MARKUP_RE = re.compile(
     rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
     re.DOTALL | re.IGNORECASE,
 )
-CACHE_NOTE = "; the front page still loaded without a query, probably from a cache"
 _UNAUTHORIZED_REASON = Reason("status", status=401)
 _SERVER_NAME_ADVICE = "set server-name to a name in the certificate"
 _CERTIFICATE_FIXES = {
