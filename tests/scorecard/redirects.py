@@ -102,9 +102,10 @@ class RedirectedChecks(ModelledChecks):
         if not (result.healthy or result.http_status):
             raise CheckFailed(result)
         # The web server redirects to a longer path, and a looping application to the same one.
-        path = hop.target.partition("?")[0]
-        location = f"{path}next/" if request.is_redirected else hop.target
-        exchange = CheckExchange(hop.target, hop.authority, monitor, False)
+        target = hop.new_request_target()
+        path = target.partition("?")[0]
+        location = f"{path}next/" if request.is_redirected else target
+        exchange = CheckExchange(target, hop.authority, monitor, False)
         response = exchange.receive(_encode_response(result.http_status or HTTPStatus.OK, location))
         assert response is not None
         return response
