@@ -5,6 +5,7 @@ Such a URL belongs to a web server's default website, so the daemon would withdr
 
 import contextlib
 from collections.abc import Container, Iterator, Sequence
+from functools import partial
 
 import trio
 
@@ -22,6 +23,8 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.names import plain_name
 from dnslb.sources.prober.one_off_check import OneOffChecker
+from dnslb.sources.prober.one_off_trials import Trials
+from dnslb.sources.prober.refusals import RefusalLedger
 
 _CONCURRENCY_MAX = 20
 _TIME_LIMIT_S = 10.0
@@ -50,20 +53,23 @@ def suspect_checks(
 
 
 async def find_misplaced_urls(
-    lbs: Sequence[LoadBalancer], suspects: Sequence[tuple[str, Monitor]]
+    lbs: Sequence[LoadBalancer], suspects: Sequence[tuple[str, Monitor]], refusals: RefusalLedger
 ) -> tuple[Problem, ...]:
     """Return an error for each load balancer with a check that passes only without its name."""
     monitors = MonitorList.of(lbs)
     checker = OneOffChecker()
+    trials = Trials(refusals)
     limiter = trio.CapacityLimiter(_CONCURRENCY_MAX)
     errors: list[tuple[str, str]] = []
 
     async def examine(lb_name: str, monitor: Monitor) -> None:
         names = monitors.names_of(monitors.index_of[monitor])
         async with limiter:
-            if (await checker.run(monitor, names)).healthy is not False:
+            if (failure := await checker.run(monitor, names)).healthy is not False:
                 return
-            if not (await checker.run(without_default_host(monitor), names)).healthy:
+            check_unnamed = partial(checker.run, without_default_host(monitor), names)
+            unnamed = await trials.check_variant(monitor.host, check_unnamed, failure)
+            if unnamed is None or not unnamed.healthy:
                 return
             # The first failure may have been a coincidence.
             result = await checker.run(monitor, names)

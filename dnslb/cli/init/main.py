@@ -42,7 +42,6 @@ from dnslb.cli.init.findings import describe_findings, print_findings, print_ski
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.named_servers import resolve_servers, server_warnings
 from dnslb.cli.init.notify_table import NotifyArgument, read_notify_arguments, receiver_entries
-from dnslb.cli.init.probes.trials import Trials
 from dnslb.cli.init.prompts import (
     confirm_guessing,
     confirm_probe_findings,
@@ -73,6 +72,7 @@ from dnslb.config.tables.table_keys import REQUEST_PATH
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import is_dir
+from dnslb.sources.prober.one_off_trials import Trials
 lazy from dnslb.cli.zones import plan
 
 USAGE = INIT_PAGE.usage

@@ -20,7 +20,6 @@ from dnslb.cli.init.pacing import ProbeSlots, Progress
 from dnslb.cli.init.probes.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.probes.service_check_presets import DNS_PORT, ServiceCheck, check_for_port
 from dnslb.cli.init.probes.service_probe import choose_check, guess_service_path, responds_to_dns
-from dnslb.cli.init.probes.trials import Trials
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.provider_read import read_names
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_location
@@ -32,6 +31,7 @@ from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
+from dnslb.sources.prober.one_off_trials import Trials
 
 LOOKUP_TIMEOUT_S = 60.0
 """The time for looking up each hundred names."""

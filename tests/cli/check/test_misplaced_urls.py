@@ -67,3 +67,25 @@ async def test_other_results_are_no_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named_statuses: list[int], unnamed_status: int
 ) -> None:
     assert await run_check(tmp_path, monkeypatch, [*named_statuses], unnamed_status) == 0
+
+
+async def test_default_website_that_denies_access_gets_one_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unnamed_requests = []
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        is_named = b".example.org" in (request := await stream.receive_some())
+        if not is_named:
+            unnamed_requests.append(request)
+        status = 502 if is_named else 403
+        await stream.send_all(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % status)
+
+    async with run_endpoint(serve) as port:
+        monkeypatch.setattr(default_host, "HTTP_PORTS", {"http": port})
+        tables = (f'"s{n}.example.org" = ["http://127.0.0.1:{port}/ping"]\n' for n in range(8))
+        (config := tmp_path / "dnslb.toml").write_text(
+            f'state-dir = "{tmp_path}"\n[lb]\n{"".join(tables)}'
+        )
+        await trio.to_thread.run_sync(main.run, ["--config", str(config), *MINIMAL_ARGV], {})
+    assert len(unnamed_requests) == 1

@@ -15,7 +15,6 @@ from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.cli.init.probes.application_client import SendError, status_of
 from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
-from dnslb.cli.init.probes.trials import Trials
 from dnslb.model.balancers.auto_checks import (
     DEFAULT_PAGE_PATTERN,
     NO_SITE,
@@ -51,6 +50,7 @@ from dnslb.sources.prober.checks.web.http import send_request
 from dnslb.sources.prober.checks.web.request_target import first_target, server_name
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.one_off_budget import OneOffBudget
+from dnslb.sources.prober.one_off_trials import Trials
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 CONCURRENCY_MAX = 200

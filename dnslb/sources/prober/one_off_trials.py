@@ -1,4 +1,4 @@
-"""Sends the requests of ``dnslb init`` that a server may refuse, so that no jail bans this host."""
+"""Sends the requests of ``dnslb init`` and ``check`` that a server may refuse, without a ban."""
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
@@ -7,6 +7,7 @@ import trio
 
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES
 from dnslb.sources.prober.refusals import RefusalLedger, is_refusal
+from dnslb.sources.prober.result import CheckResult
 
 _NOW = 0.0
 """The ledger's time stands still, because each stage has its own event loop and clock."""
@@ -15,11 +16,12 @@ _NOW = 0.0
 class Trials:
     """The trials of all names and stages of one run.
 
-    An address gets one trial at a time, and none after it has refused one.
+    An address gets one trial at a time, and none after it has refused one. ``ledger`` has the
+    refusals that are already known.
     """
 
-    def __init__(self) -> None:
-        self._ledger = RefusalLedger()
+    def __init__(self, ledger: RefusalLedger | None = None) -> None:
+        self._ledger = ledger or RefusalLedger()
         self._locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def send[T](
@@ -46,3 +48,13 @@ class Trials:
             finally:
                 if was_refused:
                     self._ledger.record_refusal(address, _NOW)
+
+    async def check_variant(
+        self, address: str, check: Callable[[], Awaitable[CheckResult]], failure: CheckResult
+    ) -> CheckResult | None:
+        """Like `send`, for a check with another host name than the one that had ``failure``."""
+
+        def new_status(result: CheckResult) -> int:
+            return 0 if result.http_status == failure.http_status else result.http_status
+
+        return await self.send(address, check, new_status, is_guessed_path=False)
