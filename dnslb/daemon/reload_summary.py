@@ -1,4 +1,4 @@
-"""Describes which servers, and how many names, a reload adds, changes or removes. No I/O."""
+"""Describes which servers and names a reload adds, changes or removes. No I/O."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -13,14 +13,18 @@ from dnslb.model.operator_commands import Override
 
 
 def describe_reload(old: Config, new: Config) -> list[str]:
-    """Return a line for each kind of change to the servers, and one for the names, if any."""
+    """Return a line for each kind of change to the servers, and then those about the names."""
     lines = [
         f"servers {verb}: {join_limited(labels)}"
         for verb, labels in _compare_servers(old, new).items()
         if labels
     ]
-    if counts := [f"{count} {verb}" for verb, count in _compare_names(old, new).items() if count]:
+    changed = {verb: names for verb, names in _compare_names(old, new).items() if names}
+    if counts := [f"{len(names)} {verb}" for verb, names in changed.items()]:
         lines.append(f"names: {', '.join(counts)}")
+    # A change to one server changes all its names, so those are only counted.
+    listed = (verb for verb in ("added", "removed") if verb in changed)
+    lines += (f"names {verb}: {join_limited(sorted(changed[verb]))}" for verb in listed)
     return lines
 
 
@@ -101,14 +105,14 @@ def _lines_by_server(config: Config) -> dict[str, list[tuple[str, object]]]:
     )
 
 
-def _compare_names(old: Config, new: Config) -> dict[str, int]:
+def _compare_names(old: Config, new: Config) -> dict[str, set[str]]:
     old_names = _lbs_by_dns_name(old)
     new_names = _lbs_by_dns_name(new)
     kept_names = old_names.keys() & new_names.keys()
     return {
-        "added": len(new_names) - len(kept_names),
-        "changed": sum(_differ(old_names[name], new_names[name]) for name in kept_names),
-        "removed": len(old_names) - len(kept_names),
+        "added": new_names.keys() - kept_names,
+        "changed": {name for name in kept_names if _differ(old_names[name], new_names[name])},
+        "removed": old_names.keys() - kept_names,
     }
 
 

@@ -1,4 +1,4 @@
-"""A reload reports which servers, and how many names, it has changed."""
+"""A reload reports which servers and names it has changed."""
 
 import pytest
 
@@ -29,7 +29,11 @@ BOTH = "names: 2 changed"
         (
             NAMED,
             NAMED.replace("30", "60").replace('"a.', '"c.'),
-            ["names: 1 added, 1 changed, 1 removed"],
+            [
+                "names: 1 added, 1 changed, 1 removed",
+                "names added: c.example.org",
+                "names removed: a.example.org",
+            ],
         ),
         (UNNAMED, NAMED, ["servers named: web1 (192.0.2.1, 2001:db8::1), web2 (192.0.2.2)"]),
         (
