@@ -2,7 +2,38 @@
 
 import os
 import sys
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+
+class TransientLine:
+    """A line on a terminal's standard error that is redrawn in place, and yields to other output.
+
+    Any thread may use it. It needs no escape sequences, so that it works on a dumb terminal.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._length = 0
+
+    def show(self, text: str) -> None:
+        """Replace the line with ``text``, which must be short ASCII; "" erases it."""
+        with self._lock:
+            if text or self._length:
+                sys.stderr.write(f"\r{text.ljust(self._length)}\r")
+                sys.stderr.flush()
+            self._length = len(text)
+
+    @contextmanager
+    def erased(self) -> Iterator[None]:
+        """Keep the line off the screen within the block."""
+        with self._lock:
+            self.show("")
+            yield
+
+
+transient_line = TransientLine()
 
 
 def print_lines(lines: Iterable[str]) -> None:
@@ -15,9 +46,10 @@ def write_text(text: str) -> None:
 
 
 def write_bytes(data: bytes) -> None:
-    sys.stdout.flush()
-    sys.stdout.buffer.write(data)
-    sys.stdout.buffer.flush()
+    with transient_line.erased():
+        sys.stdout.flush()
+        sys.stdout.buffer.write(data)
+        sys.stdout.buffer.flush()
 
 
 def stdout_is_stderr() -> bool:
