@@ -21,3 +21,31 @@ def test_zones_with_problems_come_first_and_the_omitted_ones_are_counted() -> No
     text = "\n".join(status_page(message, Terminal(width=None, colour=False, unicode=True)))
     assert [*map(int, re.findall(r"zone +c(\d+)\.example,", text))] == [29, 28, 27, *range(17)]
     assert "and 10 more zones" in text
+
+
+def page_of_35_zones(width: int | None, **last_zone_fields: object) -> list[str]:
+    zones = [replace(VERIFIED_ZONE, name=f"c{i}.example") for i in range(35)]
+    zones[-1] = replace(zones[-1], **last_zone_fields)
+    lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
+    message = status(make_status(lb, zones={zone.name: zone for zone in zones}))
+    return status_page(message, Terminal(width=width, colour=False, unicode=True))
+
+
+def test_healthy_status_with_35_zones_fits_15_lines_of_a_terminal() -> None:
+    lines = page_of_35_zones(80)
+    assert len(lines) <= 15
+    assert re.fullmatch(r"zones +35, all read within the last \S+", lines[-1])
+
+
+def test_zone_with_a_problem_keeps_its_row_on_a_terminal() -> None:
+    text = "\n".join(page_of_35_zones(120, error="refused", failure_count=1))
+    assert re.findall(r"^zone +(\S+),", text, re.MULTILINE) == ["c34.example"]
+    assert re.search(r"^zones +34 others, ", text, re.MULTILINE)
+
+
+def test_unread_zone_is_counted() -> None:
+    assert page_of_35_zones(80, last_read_wall=None)[-1].endswith("35, of which 1 not read yet")
+
+
+def test_redirected_status_lists_healthy_zones() -> None:
+    assert sum(line.startswith("zone ") for line in page_of_35_zones(None)) == 21
