@@ -481,9 +481,9 @@ def test_many_failovers_share_one_message():
     notifier.watch(1)
     notifier.sim.vote_all({A: "down"})
     (summary,) = notifier.watch(2 * MESSAGE_INTERVAL_S_MIN)
-    _, *change_lines, last_line = notifier.failover_payloads[0]["text"].splitlines()
+    _, change_line = notifier.failover_payloads[0]["text"].splitlines()
     assert summary == "failover (n00.example.org and other names): 30 DNS changes"
-    assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
+    assert change_line.endswith(f"n04.example.org A and 25 more: withdrew {A}")
 
 
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
