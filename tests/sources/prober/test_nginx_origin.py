@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -27,6 +28,7 @@ from dnslb.model.checks.check_failure_reason import CACHE_NOTE
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor, Protocol
 from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.net.dns.name_watcher import LookupResult
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
@@ -145,7 +147,9 @@ class ReportQueue:
 
 @asynccontextmanager
 async def running_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueue]]:
-    prober, reports = Prober("a", keep_alive_s=0.1), ReportQueue()
+    # The target of a redirect that fails is looked up, and has not moved.
+    resolver = Mock(find_public_addresses=AsyncMock(return_value=LookupResult(("127.0.0.1",))))
+    prober, reports = Prober("a", keep_alive_s=0.1, resolver=resolver), ReportQueue()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, reports.send.send, Watchable(MonitorList((monitor,), (0,))))
         yield prober, reports
