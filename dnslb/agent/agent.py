@@ -49,6 +49,8 @@ class _UpstreamVotes(NamedTuple):
     """
     presumed_indices: frozenset[int] = frozenset()
     """The monitors that are only presumed down. The upstream must learn when they really fail."""
+    uncompared_indices: frozenset[int] = frozenset()
+    """The monitors whose votes keep an AAAA record. The upstream must learn when that ends."""
 
 
 def _reindex[T](
@@ -57,6 +59,12 @@ def _reindex[T](
     """Convert the keys of ``values_by_index`` from a report's monitor indices to an upstream's."""
     index_pairs = enumerate(report_idxs) if values_by_index else ()
     return {i: values_by_index[j] for i, j in index_pairs if j is not None and j in values_by_index}
+
+
+def _positions_of(indexes: frozenset[int], report_idxs: Sequence[int | None]) -> frozenset[int]:
+    """Return where some of a report's monitors are in the upstream's list."""
+    index_pairs = enumerate(report_idxs) if indexes else ()
+    return frozenset(i for i, j in index_pairs if j in indexes)
 
 
 def _pass_ages_at(report: Report, now_mono: float) -> dict[int, float]:
@@ -171,6 +179,8 @@ class UpstreamSession:
         last_post = self._posted_votes or _UpstreamVotes(bytes(len(votes.votes)), False)
         if votes.presumed_indices != last_post.presumed_indices:
             return True
+        if votes.uncompared_indices != last_post.uncompared_indices:
+            return True
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
     async def post_votes(self, report: Report | None, now_mono: float) -> None:
@@ -231,16 +241,17 @@ class UpstreamSession:
         votes = report.votes
         reasons = report.reasons
         presumed = frozenset(report.presumed_indexes())
+        uncompared = frozenset(report.uncompared_indexes())
+        suspects = frozenset(i for i in reasons if votes[i] == UP and check_list.is_rich)
         if report.monitors is check_list.monitors:
-            suspect_indices = [i for i in reasons if votes[i] == UP] if check_list.is_rich else ()
-            return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices), presumed)
+            return _UpstreamVotes(votes, report.complete, suspects, presumed, uncompared)
         index = self._report_indices(check_list, report)
-        suspects = {j for j in reasons if votes[j] == UP} if check_list.is_rich else set()
         return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,
-            frozenset(i for i, j in enumerate(index) if j in suspects) if suspects else frozenset(),
-            frozenset(i for i, j in enumerate(index) if j in presumed) if presumed else frozenset(),
+            _positions_of(suspects, index),
+            _positions_of(presumed, index),
+            _positions_of(uncompared, index),
         )
 
     def _report_indices(self, check_list: FetchedMonitorList, report: Report) -> list[int | None]:

@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.agent import POST_INTERVAL_S_MIN
-from dnslb.model.votes.health import DOWN, PRESUMED_DOWN
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNCOMPARED
 from dnslb.sources.receiver import codec
 from tests.agent.scripted import (
     IPV6_MONITOR,
@@ -55,6 +55,17 @@ async def test_presumed_failure_is_posted_again_once_it_is_confirmed(
     assert upstream.posted_votes == ["D", "D"]
     reason_kinds = [post["results"][0]["reason"][0] for _, post in upstream.posts]
     assert reason_kinds == ["presumed", "timeout"]
+
+
+async def test_vote_is_posted_again_once_it_has_been_compared_with_ipv6(
+    start_agent: StartAgent, autojump_clock: MockClock
+) -> None:
+    upstream = ScriptedUpstream("a", MONITOR_1, is_rich=True)
+    agent_run = await start_agent(upstream)
+    for messages in ({}, {0: str(UNCOMPARED)}, {}):
+        await agent_run.source.report_votes("U", messages)
+        await trio.sleep(1)
+    assert ["reason" in post["results"][0] for _, post in upstream.posts] == [False, True, False]
 
 
 @pytest.mark.parametrize("votes", ["DU", "D-"])

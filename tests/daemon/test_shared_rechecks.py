@@ -13,7 +13,7 @@ from dnslb.daemon.health_sources import RECHECKS_MAX, NewFailureDetector
 from dnslb.decide.health.votes import count_votes
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP, Report
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNCOMPARED, UP, Report
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import decode_reasons
@@ -62,6 +62,12 @@ def test_presumed_failure_triggers_a_recheck_only_once_it_is_confirmed() -> None
     detector.add_report(make_report([UP, UP, UP]))
     assert detector.add_report(make_report([DOWN, UP, UP], reasons={0: PRESUMED_DOWN})) == []
     assert detector.add_report(make_report([DOWN, UP, UP], [0])) == [MONITOR_1]
+
+
+def test_uncompared_vote_is_no_failure() -> None:
+    detector = NewFailureDetector()
+    detector.add_report(make_report([UP, UP, UP]))
+    assert detector.add_report(make_report([UP, UP, UP], reasons={0: UNCOMPARED})) == []
 
 
 def test_report_for_changed_monitor_list_triggers_no_recheck() -> None:

@@ -7,7 +7,7 @@ report only the vote "down". No decision depends on these times.
 from collections.abc import Iterable
 
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import DOWN, UP, Report
+from dnslb.model.votes.health import DOWN, UP, Report, is_doubt
 
 
 class FailureOnsets:
@@ -32,7 +32,7 @@ class FailureOnsets:
         self._failing_since_mono = {
             index: onsets.get(index, seen_mono)
             for index, reason in report.reasons.items()
-            if votes[index] == DOWN or (votes[index] == UP and not reason.is_notice)
+            if votes[index] == DOWN or (votes[index] == UP and is_doubt(reason))
         }
 
     def onset_mono(self, monitor: Monitor) -> float | None:

@@ -4,6 +4,9 @@ The proof is that IPv4 has worked for `LAST_IPV6_WAIT_S` while IPv6 has not. Any
 outage of both families, whose checks fail and recover a few seconds apart. `keep_ipv6` in
 `desired.py` keeps the record until then (`votes.md` 4.3).
 
+Websites are checked less often than that, so an IPv4 address also proves nothing while the agents
+report that its passes are `UNCOMPARED` with the failures over IPv6.
+
 Every member times this. A new process counts from the start of the guarantee's stored deadline, or
 begins again if there is none.
 """
@@ -16,6 +19,7 @@ from dnslb.decide.health.recurrence import Recurrence
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate
 from dnslb.model.grouping import group_pairs
+from dnslb.model.votes.health import UP
 
 LAST_IPV6_WAIT_S = 15.0
 """How long IPv4 must work without IPv6: half of the guarantee's deadline."""
@@ -42,9 +46,10 @@ def aaaa_kept_until(
     record_mono = _last_worked_mono(published, health, context)
     due_mono = _stored_due_mono(published, health, context)
     suspects = _suspect_addresses(health, context)
+    uncompared = _uncompared_addresses(health, context)
     until_by_priority: dict[float, float] = {}
     for priority, listed in group_pairs((p, c) for c in ipv6 for p in c.listed_priorities).items():
-        peers = (c.address for c in ipv4 if c.priority == priority)
+        peers = (c.address for c in ipv4 if c.priority == priority and c.address not in uncompared)
         ipv4_times = (_working_since_mono(a, due_mono, suspects, health, context) for a in peers)
         ipv6_mono = min(record_mono, _last_worked_mono(listed, health, context))
         until_mono = max(min(ipv4_times, default=math.inf), ipv6_mono) + LAST_IPV6_WAIT_S
@@ -104,6 +109,17 @@ def _suspect_addresses(health: BalancerHealth, context: EvaluationContext) -> se
     checks = zip(health.lb.endpoints, health.indexes, strict=True)
     voted_down = {endpoint.address for endpoint, index in checks if downs[index]}
     return voted_down.union(context.last_seen_down)
+
+
+def _uncompared_addresses(health: BalancerHealth, context: EvaluationContext) -> set[str]:
+    """Return the addresses with a check that has no majority without its `UNCOMPARED` votes."""
+    votes = context.votes
+    return {
+        endpoint.address
+        for endpoint, index in zip(health.lb.endpoints, health.indexes, strict=True)
+        if (uncompared := votes.details.uncompared_votes(index))
+        if 2 * (votes.ups[index] - uncompared.count(UP)) <= votes.voter_count(index)
+    }
 
 
 def _working_since_mono(

@@ -12,6 +12,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.scheduling.addresses import Addresses
 from dnslb.sources.prober.scheduling.counts import ProberCounts
+from dnslb.sources.prober.scheduling.family_comparison import FamilyComparison
 from dnslb.sources.prober.scheduling.limits import RateLimiter
 from dnslb.sources.prober.scheduling.probe import (
     IN_FLIGHT,
@@ -39,12 +40,14 @@ class Rechecks:
         self,
         timers: ProbeTimers,
         addresses: Addresses,
+        families: FamilyComparison,
         throttle: CheckThrottle,
         counts: ProberCounts,
     ) -> None:
         self.limit = RateLimiter(RECHECKS_PER_S, RECHECK_BURST / RECHECKS_PER_S)
         self._timers = timers
         self._addresses = addresses
+        self._families = families
         self._throttle = throttle
         self._counts = counts
         self._monitors = MonitorList()
@@ -122,6 +125,7 @@ class Rechecks:
             probe.peer_saw_failure = True
             if probe.vote.state == "up":
                 self._recheck_after_pause(probe, now)
+                self._families.update(probe, now)
 
     def _recheck_after_pause(self, probe: Probe, now: float) -> None:
         """Urgently recheck a passing probe because another check has failed, unless it is running.
