@@ -30,7 +30,7 @@ class DualStackSim(HostingSim):
         self.ipv6 = [m for m in self.schedule.probes if m.path and ":" in m.host]
 
     def _respond(self, request: Monitor, now: float) -> TimedResult:
-        if request.path == "/" and self._probe.monitor in self.cached:
+        if not request.bypasses_caches and self._probe.monitor in self.cached:
             return PASS_RESULT, 0.01
         return super()._respond(request, now)
 
