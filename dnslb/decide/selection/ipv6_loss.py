@@ -107,7 +107,8 @@ def _suspect_addresses(health: BalancerHealth, context: EvaluationContext) -> se
     """Return the addresses that an agent votes down, or whose last majority was against them."""
     downs = health.counted_votes(context.votes).downs
     checks = zip(health.lb.endpoints, health.indexes, strict=True)
-    voted_down = {endpoint.address for endpoint, index in checks if downs[index]}
+    is_held = context.votes.details.has_held_down_vote
+    voted_down = {endpoint.address for endpoint, index in checks if downs[index] or is_held(index)}
     return voted_down.union(context.last_seen_down)
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNCOMPARED, UNKNOWN, UP, Report
 from dnslb.sources.prober.result import REFUSED
 from dnslb.sources.prober.scheduling.failure_batch import HOLD_S_MAX, HOLD_S_MIN, FailureBatcher
 from dnslb.sources.prober.scheduling.probe import Probe
@@ -81,3 +81,14 @@ def test_presumed_failure_is_not_held_and_stays_down_when_a_check_confirms_it() 
     presuming_report = replace(report(TWO_DOWN, 1.0), reasons={0: PRESUMED_DOWN})
     assert batcher.votes_to_report(presuming_report) == ONE_DOWN
     assert batcher.votes_to_report(report(TWO_DOWN, 2.0)) == ONE_DOWN
+
+
+def test_held_vote_stays_uncompared() -> None:
+    batcher = make_batcher()
+    batcher.hold_back(replace(report(ALL_UP, 0.5), reasons={0: UNCOMPARED}))
+    failures = dict.fromkeys((0, 1), REFUSED)
+    for now in (1.0, 1.5):
+        held = batcher.hold_back(replace(report(TWO_DOWN, now), reasons=failures))
+        assert (held.votes, held.reasons) == (ALL_UP, {0: UNCOMPARED, 1: REFUSED})
+    released = batcher.hold_back(replace(report(TWO_DOWN, 2.0), reasons=failures))
+    assert (released.votes, released.reasons) == (TWO_DOWN, failures)
