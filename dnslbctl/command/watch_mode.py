@@ -155,8 +155,9 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
             is_resized = now != last_size
             lines += [""] * (0 if is_resized else len(previous_lines) - len(lines))
             # Redraw only the lines that changed, so that a text selection survives.
+            # Erase each one first, because erasing after a full line takes its last character.
             updates = "".join(
-                f"\x1b[{line_number}H{line}\x1b[K"
+                f"\x1b[{line_number}H\x1b[K{line}"
                 for line_number, line in enumerate(lines, start=1)
                 if is_resized or previous_lines[line_number - 1 : line_number] != [line]
             )
