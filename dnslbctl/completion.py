@@ -89,7 +89,7 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
         help_by_candidate = _arg_candidates(command_line, word, api_get)
         return [FILES] if FILES in help_by_candidate else _candidate_lines(help_by_candidate, word)
     # These options take a comma-separated list, so complete only its last item.
-    if option.choices or option.completion == "sites":
+    if option.choices or option.completion in ("sites", "labels"):
         prefix += word.removeprefix(prefix).rpartition(",")[0]
         prefix += "," if "," in word else ""
     values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, api_get)
@@ -188,6 +188,11 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
     "endpoints": _endpoint_candidates,
     "addresses": lambda api_get: {e["address"]: e["lb"] for e in api_get("/endpoints").value},
     "names": lambda api_get: {e["lb"]: "" for e in api_get("/endpoints").value},
+    "labels": lambda api_get: {
+        f"{key}={value}": ""
+        for row in api_get("/names").value
+        for key, value in row["labels"].items()
+    },
     "members": lambda api_get: {m["id"]: m["role"] for m in api_get("/members").value},
     "members at": lambda api_get: {m["address"]: m["id"] for m in api_get("/members").value},
     "sites": lambda api_get: {e["site"]: "" for e in api_get("/endpoints").value if e["site"]},

@@ -12,8 +12,8 @@ COMMAND_GROUPS = (
     (
         "inspect",
         (
-            *("status", "servers", "endpoints", "why", "probe", "changes", "incidents", "events"),
-            *("availability", "overrides", "members", "console"),
+            *("status", "names", "servers", "endpoints", "why", "probe", "changes", "incidents"),
+            *("events", "availability", "overrides", "members", "console"),
         ),
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),

@@ -10,7 +10,8 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     """Return a digest of each item that `Config.digest` covers, grouped by subject.
 
     A subject is a load balancer, a ``[discover]`` table, a named server, "agents", "anchors" or
-    "guard". The items of a load balancer are its addresses, its discovery sources and "options".
+    "guard". The items of a load balancer are its addresses, its discovery sources and "options",
+    which include its labels.
     """
     digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
@@ -22,7 +23,7 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
         for source in lb.sources:
             fingerprints.setdefault(source.place, []).append(source.fingerprint())
         digests[lb.name] = {address: _digest(entries) for address, entries in fingerprints.items()}
-        digests[lb.name]["options"] = _digest(lb.policy)
+        digests[lb.name]["options"] = _digest((lb.policy, lb.labels) if lb.labels else lb.policy)
     for table in config.name_tables:
         digests[format_key_path(("discover", table.domain))] = {"options": _digest(table)}
     for address, server_name in config.server_by_address.items():

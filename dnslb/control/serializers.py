@@ -742,6 +742,8 @@ def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
         fields["sources"] = list(view.sources)
     if view.declared_by:
         fields["declared_by"] = declared_by_message(view)
+    if view.config.labels:
+        fields["labels"] = dict(view.config.labels)
     return fields
 
 

@@ -35,6 +35,17 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         "members",
     ),
+    "names": (
+        (
+            "IN DNS lists the servers that the name publishes, and CERT is the time until its "
+            "certificate expires. A terminal shortens servers and labels to fit; redirected output "
+            "has them all. NAME is a full name or a unique part of one, and SERVER selects the "
+            "names that use that server."
+        ),
+        "names --label customer=acme",
+        "names --state down,degraded --watch",
+        "names --sort certificate",
+    ),
     "servers": (
         (
             "A server is an address or a CNAME target. It is partly down if some of its checks "

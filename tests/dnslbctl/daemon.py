@@ -5,7 +5,7 @@ It runs in its own thread because dnslbctl blocks, so the tests are plain functi
 
 import contextlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from dnslb.control.serializers import (
     no_round_trip,
 )
 from dnslb.control.server import ControlServer
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
@@ -51,6 +52,9 @@ class Daemon:
         self.path = path
         self.fake_ops = fake_ops
         self.errors: list[Exception] = []
+        self.certificate_expiries: dict[Monitor, float] = {}
+        self.checked_monitors: list[Monitor] = []
+        """The checks that clients have had repeated. All of them fail."""
         self._instance_info = info
         self._get_round_trip_s = round_trip_s
         self._get_http_status = get_http_status
@@ -70,12 +74,18 @@ class Daemon:
             get_round_trip_s=self._get_round_trip_s,
             get_http_status=self._get_http_status,
             history=self._history,
+            run_check=self._run_check,
+            get_certificate_expiries=lambda: self.certificate_expiries,
         )
         self._server = ControlServer(handlers, on_error=self.errors.append)
         listener = await open_unix_listener(self.path)
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **kwargs: self._serve(listener, **kwargs))
             self._started_event.set()
+
+    async def _run_check(self, monitor: Monitor, names: Collection[str]) -> tuple[bool, str]:
+        self.checked_monitors.append(monitor)
+        return False, "connection refused"
 
     async def _serve(self, listener: object, **kwargs: object) -> None:
         assert self._server is not None

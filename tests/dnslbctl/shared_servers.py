@@ -44,6 +44,18 @@ def named_servers(name_count: int = 6, *failed: str, **policy: object) -> Contro
     return sim
 
 
+def labelled_names(name_count: int) -> ControllerSim:
+    """Return `named_servers` with labels. The first customer's name looks like markup."""
+    sim = named_servers(name_count)
+    lbs = []
+    for index, lb in enumerate(sim.settings.loadbalancers):
+        customer = f"c{index}" if index else "[b]Müller[/]"
+        tier = "silver" if index % 2 else "gold"
+        lbs.append(replace(lb, labels=(("customer", customer), ("tier", tier))))
+    reload(sim, *lbs)
+    return sim
+
+
 @dataclass
 class ServedController:
     sim: ControllerSim

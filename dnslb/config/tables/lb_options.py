@@ -22,6 +22,7 @@ from dnslb.config.tables.http_options import (
     read_headers,
     world_readable_files,
 )
+from dnslb.config.tables.labels import read_labels
 from dnslb.config.tables.status_advice import describe_mistyped_expect
 from dnslb.config.tables.table_keys import (
     FROM,
@@ -31,6 +32,7 @@ from dnslb.config.tables.table_keys import (
     ClientCertificateKeys,
     ExecCheckKeys,
     HttpCheckKeys,
+    NameKeys,
     PolicyKeys,
     ProxyProtocolKeys,
     RedisKeys,
@@ -258,6 +260,9 @@ class OptionReader:
             return
         if flag is HttpCheckKeys.host_header and raw_value == "":
             options.values[flag] = ""  # No default host.
+            return
+        if flag is NameKeys.labels:
+            options.values[flag] = read_labels(raw_value)
             return
         if flag is HttpCheckKeys.expect and (error := describe_mistyped_expect(raw_value)):
             raise InvalidValue(error)

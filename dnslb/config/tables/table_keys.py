@@ -40,6 +40,7 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.foreign_keys import ALERTS_ADVICE
 from dnslb.config.tables.http_options import HEADERS_KIND
+from dnslb.config.tables.labels import LABELS_KIND
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NAMESPACE_NAMES_MAX, TABLE_NAMES_MAX
 from dnslb.model.balancers.loadbalancer import (
@@ -450,6 +451,18 @@ class EndpointDefaultKeys:
     )
 
 
+class NameKeys:
+    """Keys that describe the name, and affect no record; they set fields of `LoadBalancer`."""
+
+    labels = LbKey(
+        "labels",
+        LABELS_KIND,
+        "[labels](#labels) by which `dnslbctl names` selects names",
+        "none",
+        cname=Cname.APPLIES,
+    )
+
+
 # ------------------------------------------------------------------------------- other tables
 
 
@@ -613,6 +626,7 @@ _LB_KEY_GROUPS = (
     ExecCheckKeys,
     PolicyKeys,
     EndpointDefaultKeys,
+    NameKeys,
 )
 LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_KEY_GROUPS))
 FROM = "endpoints-from"

@@ -49,6 +49,8 @@ class NameTable:
         fields: dict[str, object] = {"templates": template_fields, "limits": limits}
         if self.networks:
             fields["networks"] = self.networks
+        if labels := [(lb.name, lb.labels) for lb in self.templates if lb.labels]:
+            fields["labels"] = labels
         return fingerprint_fields("NameTable", fields)
 
     @cached_property

@@ -99,6 +99,8 @@ def measure_queries(trial: Trial) -> None:
     trial.measure_commands(
         "dnslbctl status",
         "dnslbctl status --json",
+        "dnslbctl names",
+        "dnslbctl names --json",
         "dnslbctl servers",
         "dnslbctl endpoints",
         "dnslbctl endpoints --json",
@@ -131,6 +133,7 @@ def measure_routes(trial: Trial) -> None:
         "/metrics",
         "/healthz",
         "/v1/status",
+        "/v1/names",
         "/v1/servers",
         "/v1/endpoints",
         "/v1/endpoints?lb=NAME",

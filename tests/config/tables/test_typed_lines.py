@@ -149,5 +149,5 @@ def test_name_that_starts_like_a_group_gets_one_error(loader: ConfigLoader) -> N
 
 
 def test_unknown_table_in_a_load_balancer_is_not_taken_for_a_name(loader: ConfigLoader) -> None:
-    (problem,) = loader.problems('[lb.www]\nendpoints = ["192.0.2.1"]\nlabels = { team = "a" }')
-    assert "lb.www.labels: unknown load balancer key" in problem
+    (problem,) = loader.problems('[lb.www]\nendpoints = ["192.0.2.1"]\nowners = { team = "a" }')
+    assert "lb.www.owners: unknown load balancer key" in problem

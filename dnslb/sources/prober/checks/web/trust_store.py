@@ -16,6 +16,7 @@ from dnslb.net.clock import wall_s
 from dnslb.net.tls import ReloadingContext, TlsFiles, client_context, offer_curls_ciphers
 from dnslb.net.trust import trusts_any_ca
 from dnslb.sources.prober.checks.web.client_identity import ClientIdentity
+from dnslb.sources.prober.checks.web.request_target import server_name
 from dnslb.sources.prober.checks.web.verified_chain import verified_periods
 from dnslb.sources.prober.result import CheckFailed, CheckResult, inconclusive
 
@@ -83,6 +84,7 @@ class TrustStore:
     ``files`` optionally replaces the system CAs and supplies a client certificate for all checks.
     ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiries``
     maps monitors to the Unix time at which their server's certificate expires, if that is soon.
+    ``valid_until`` has that time even if it is far off, but not for a redirect to another name.
     ``expiring_clients`` has the client certificates that expire soon or have expired.
     """
 
@@ -95,6 +97,7 @@ class TrustStore:
         self._default_context: ssl.SSLContext | CheckResult | None = None
         self._other_contexts: dict[_ContextKey, ssl.SSLContext | CheckResult] = {}
         self.expiries: dict[Monitor, float] = {}
+        self.valid_until: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
         self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
         self._load_lock = trio.Lock()
@@ -171,23 +174,27 @@ class TrustStore:
 
     def replace_monitor(self, monitor: Monitor, successor: Monitor) -> None:
         """Keep the certificate expiry times of a check that is now known as ``successor``."""
-        self.expiries.pop(successor, None)
+        for expiries in (self.expiries, self.valid_until):
+            expiries.pop(successor, None)
+            if monitor in expiries:
+                expiries[successor] = expiries.pop(monitor)
         self.expiring_clients.pop(successor, None)
-        if monitor in self.expiries:
-            self.expiries[successor] = self.expiries.pop(monitor)
         if monitor in self.expiring_clients:
             self.expiring_clients[successor] = self.expiring_clients.pop(monitor)
 
     def retain_expiries(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
         self.expiries = {m: expiry for m, expiry in self.expiries.items() if m in monitors}
+        self.valid_until = {m: expiry for m, expiry in self.valid_until.items() if m in monitors}
         self.expiring_clients = {
             m: identity for m, identity in self.expiring_clients.items() if m in monitors
         }
 
     def record_certificate_expiry(self, monitor: Monitor, stream: trio.SSLStream[Any]) -> None:
-        """Record whether a certificate in the verified chain of a connection expires soon."""
+        """Record when the verified certificate chain of a connection expires."""
         periods = verified_periods(stream)
+        if periods and stream.server_hostname in (None, server_name(monitor)):
+            self.valid_until[monitor] = min(period.expires_wall for period in periods)
         if expiries := [period.expires_wall for period in periods if _expires_soon(*period)]:
             self.expiries[monitor] = min(expiries)
         else:

@@ -130,6 +130,7 @@ async def test_certificate_error_with_clock_years_behind_yields_unknown(
 async def test_certificate_that_expires_soon_is_recorded(
     trust_store: TrustStore, age_days: float, days_until_expiry: float, expires_soon: bool
 ) -> None:
+    trust_store.retain_expiries(())  # The module's tests share the store.
     now = datetime.datetime.now(datetime.UTC)
     not_after = now + datetime.timedelta(days=days_until_expiry)
     certificate = TRUSTED_CA.issue_cert(
@@ -137,8 +138,10 @@ async def test_certificate_that_expires_soon_is_recorded(
     )
     assert (await run_check(trust_store, certificate)).healthy
     assert list(trust_store.expiries.values()) == [int(not_after.timestamp())] * expires_soon
+    assert list(trust_store.valid_until.values()) == [int(not_after.timestamp())]
     trust_store.retain_expiries(())
     assert not trust_store.expiries
+    assert not trust_store.valid_until
 
 
 async def test_endpoint_without_tls_fails_check(trust_store: TrustStore) -> None:
