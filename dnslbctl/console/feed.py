@@ -67,8 +67,11 @@ class StateFeed:
         return changed_parts
 
     async def fetch_votes(self, key: RowKey) -> details.VotesByAgent | None:
+        lb, subject = key
+        if lb in self.model.lbs and (checks := self.model.lbs[lb].checks_of(key)):
+            subject = checks[0].id
         try:
-            reply = await self.connection.get("/endpoints" + query(lb=key[0], called=key[1]))
+            reply = await self.connection.get("/endpoints" + query(lb=lb, called=subject))
         except Failed:
             # Ignore the error: the pane still shows the votes, only without the agents' messages.
             return None

@@ -11,13 +11,13 @@ _NAVIGATION_KEYS = (
     ("j k g G", "move down; move up; most urgent row; last row"),
     ("enter", "show details; on an alert, go to its subject"),
     ("w", "explain this name's DNS records, or this server"),
-    ("b", "list the endpoints by name or by server"),
+    ("b", "switch between servers, names and endpoints"),
     ("i  u", "incidents and their timelines; uptime of each server"),
     ("/  esc", "filter (all words must match); clear the filter"),
     ("s", "change the sort order (or click a heading)"),
     ("left right", "collapse or expand a load balancer or a folded row"),
     ("y  e", "copy the address; save the screen as a text file"),
-    (":  ctrl+p", "search all commands"),
+    (":  ctrl+p", "find a name, a server or a command"),
     ("ctrl+z  q", "suspend; quit (also ctrl+c)"),
 )
 _COMMAND_KEYS = (

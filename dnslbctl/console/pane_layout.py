@@ -4,7 +4,7 @@ The cost of a repaint depends on the visible changes, not on the number of endpo
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,13 @@ from dnslbctl.console.panes.header_text import BarRenderer
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.panes.selection import SelectionResolver
-from dnslbctl.console.rows import REVIEW_LABEL, TROUBLESHOOT_LABEL, RowFormatter
+from dnslbctl.console.rows import (
+    NEXT_VIEW,
+    REVIEW_LABEL,
+    TROUBLESHOOT_LABEL,
+    EndpointsView,
+    RowFormatter,
+)
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.tables.endpoints import AGENT_COLUMNS_MAX
 from dnslbctl.console.terminal.styles import TextStyler
@@ -74,7 +80,7 @@ class PaneLayout:
         self._read_only = read_only
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
         self._is_zoomed = self._is_wide = False
-        self._arrangement: tuple[bool, str, bool, bool] | None = None
+        self._arrangement: tuple[bool, str, bool, str] | None = None
         self._votes_by_row: dict[RowKey, details.VotesByAgent] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
         bar_names = ("header", "tabs", "banner", "keys")
@@ -111,8 +117,8 @@ class PaneLayout:
         self._is_wide = is_wide
         # Restyling the whole screen is slow, so do it only when the arrangement changes.
         visible_pane = "" if is_wide else self._lists.active
-        shows_servers = self._formatter.shows_servers
-        arrangement = (is_wide, visible_pane, size.height >= ROOMY_LINES, shows_servers)
+        view = self._formatter.view
+        arrangement = (is_wide, visible_pane, size.height >= ROOMY_LINES, view)
         if arrangement == self._arrangement:
             self._repaint()
             return
@@ -169,7 +175,7 @@ class PaneLayout:
     def _has_detail(self, pane: str) -> bool:
         if pane == "events":
             return False
-        if pane != "endpoints" or self._formatter.shows_servers:
+        if pane != "endpoints" or self._formatter.view != "endpoints":
             return True
         return self._is_wide or self.screen.size.height >= ROOMY_LINES
 
@@ -187,10 +193,17 @@ class PaneLayout:
         self._repaint()
 
     def action_view(self) -> None:
-        """Switch between names and servers, and show the Endpoints pane."""
+        """Cycle through servers, names and endpoints, and show the Endpoints pane."""
         if self._model.has_data:
-            self._lists.switch_view()
+            self._lists.switch_view(NEXT_VIEW[self._formatter.view])
             self.action_pane("endpoints")
+
+    def show_row(self, view: EndpointsView, key: Hashable) -> None:
+        """Show the Endpoints pane without a filter or marks, and select a row of `view`."""
+        self._lists.filters_by_pane.pop("endpoints", None)
+        self._lists.switch_view(view)
+        self.action_pane("endpoints")
+        self._lists.active_rows.select(key)
 
     def action_pane(self, name: str) -> None:
         self._lists.active = name
@@ -277,7 +290,7 @@ class PaneLayout:
         elif alert is not None:
             action = self._formatter.action_label(alert)
         else:
-            is_server = self._lists.active == "endpoints" and self._formatter.shows_servers
+            is_server = self._lists.active == "endpoints" and self._formatter.view == "servers"
             action = REVIEW_LABEL if is_server and self._selection.held_changes() else ""
         if self._read_only and action != TROUBLESHOOT_LABEL:
             action = ""

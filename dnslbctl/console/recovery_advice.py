@@ -28,6 +28,8 @@ class RecoveryStep(NamedTuple):
 
     purpose: str
     command: str
+    probed_key: RowKey | None = None
+    """The endpoint whose checks the command repeats, if the console can do that instead."""
 
 
 def _step(purpose: str, *argv: str) -> RecoveryStep:
@@ -97,11 +99,15 @@ class RecoveryAdvisor:
         failed = {row.id: name for name, row in reversed(endpoints) if row.state == "down"}
         test_purpose = f"on {self._name_with_host(instance)}: repeat a failed check"
         steps = [
-            _step(test_purpose, *_probe_command(name, endpoint_id))
+            _step(test_purpose, *_probe_command(name, endpoint_id))._replace(
+                probed_key=(name, endpoint_id)
+            )
             for endpoint_id, name in sorted(failed.items())[:_ENDPOINTS_MAX]
         ]
         if endpoints:
-            steps.append(_step("show each agent's vote", "dnslbctl", "why", endpoints[0][0]))
+            # The server may work for its other names.
+            name = next((name for name, row in endpoints if row.state == "down"), endpoints[0][0])
+            steps.append(_step("show each agent's vote", "dnslbctl", "why", name))
         return [*steps, self._logs_step(instance, "check the logs")]
 
     def daemon_restart_steps(self, host: str) -> Sequence[RecoveryStep]:
@@ -184,7 +190,10 @@ class RecoveryAdvisor:
         key = self._disputed_endpoint(name)
         if key and self._member_address(name) is not None:
             purpose = "test an endpoint that other agents report as up"
-            steps.insert(0, self._host_step(name, purpose, *_probe_command(*key)))
+            step = self._host_step(name, purpose, *_probe_command(*key))
+            # A check from any other member would not test this one's network.
+            is_connected = name == self.model.status["instance_id"]
+            steps.insert(0, step._replace(probed_key=key if is_connected else None))
         elif key:  # A standalone agent has no control socket, so it cannot repeat a check.
             steps.insert(0, _step(f"show why {name} reports a failure", "dnslbctl", "why", key[0]))
         return [*steps, self._logs_step(name, "check the agent's logs")]

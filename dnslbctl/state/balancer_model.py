@@ -11,7 +11,10 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 type RowKey = tuple[str, str]
-"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
+"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`.
+
+The row that joins an address's port check and website check has the address as its id.
+"""
 _STATES_BY_URGENCY = ("down", "unknown", "degraded", "healthy")
 
 
@@ -39,9 +42,22 @@ class EndpointRow(NamedTuple):
     @property
     def id(self) -> str:
         """The endpoint's unique id within its load balancer, which commands also accept."""
+        if self.is_joined:
+            return self.address
         if f"://{self.address}:" in self.endpoint or f"://[{self.address}]:" in self.endpoint:
             return self.endpoint
         return f"{self.endpoint}={self.address}"
+
+    @property
+    def is_joined(self) -> bool:
+        """Whether the row stands for all checks of its address; see `BalancerModel.find_row`."""
+        return self.endpoint == self.address
+
+    @property
+    def outcome(self) -> tuple[object, ...]:
+        """What the checks of an address must have in common to share a row."""
+        reason = "" if self.state == "up" else self.reason
+        return self.state, self.votes, self.override, self.priority, reason
 
     def recent_history(self, end_minute: int, minute_count: int) -> str:
         """Return the endpoint's health during the `minute_count` minutes up to `end_minute`.
@@ -77,7 +93,7 @@ class BalancerModel:
 
     __slots__ = (
         *("_state_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
-        *("head", "name", "row_index_by_key", "rows", "address_counts"),
+        *("head", "name", "row_index_by_key", "rows", "address_counts", "_joinable"),
     )
 
     def __init__(
@@ -89,6 +105,7 @@ class BalancerModel:
         self.row_index_by_key: dict[RowKey, int] = {(name, row.id): i for i, row in enumerate(rows)}
         # The number of endpoints of each address.
         self.address_counts = Counter([row.address for row in rows])
+        self._joinable = _find_joinable(rows) if len(self.address_counts) < len(rows) else {}
         self._sorted_keys: list[RowKey] | None = None
         self._state_counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
@@ -111,6 +128,42 @@ class BalancerModel:
                 self._state_counts = self._urgency = None
             if old_row.urgency != row.urgency:
                 self._sorted_keys = self._urgency = None
+
+    def find_row(self, key: RowKey) -> EndpointRow | None:
+        """Return the endpoint with this key; for a joined row, the address's most urgent one."""
+        if (index := self.row_index_by_key.get(key)) is not None:
+            return self.rows[index]
+        if not (checks := self.checks_of(key)):
+            return None
+        return min(checks, key=lambda row: row.urgency)._replace(endpoint=key[1])
+
+    def checks_of(self, key: RowKey) -> list[EndpointRow]:
+        """Return the checks of a joined row, the website checks first; none for any other key."""
+        return [self.rows[index] for index in self._joinable.get(key[1], ())]
+
+    def listed_keys(self, keys: Iterable[RowKey]) -> list[RowKey]:
+        """Return the rows that show these endpoints. Checks that agree may share one."""
+        if not self._joinable:
+            return [*keys]
+        return [*dict.fromkeys(map(self.listed_key, keys))]
+
+    def count_listed_rows(self) -> tuple[int, int]:
+        """Return how many of the rows for all endpoints count as up, and how many there are."""
+        if not self._joinable:
+            return self.up_count, len(self.rows)
+        rows = [*filter(None, map(self.find_row, self.listed_keys(self.row_index_by_key)))]
+        return sum(row.counts_as == "living" for row in rows), len(rows)
+
+    def listed_key(self, key: RowKey) -> RowKey:
+        """Return the key of the row that now shows an endpoint, or the first of a joined row's."""
+        if (row := self.find_row(key)) is None:
+            return key
+        joined_key = self.name, row.address
+        if not (checks := self.checks_of(joined_key)):
+            return key
+        if all(check.outcome == checks[0].outcome for check in checks):
+            return joined_key
+        return (self.name, checks[0].id) if row.is_joined else key
 
     @property
     def ordered_keys(self) -> list[RowKey]:
@@ -175,6 +228,20 @@ class BalancerModel:
             series = [(_levels(*run, minute, minutes), weight) for run, weight in histories.items()]
             self._health_cache = minute, [_up_fraction(series, i) for i in range(minutes)]
         return self._health_cache[1]
+
+
+def _find_joinable(rows: list[EndpointRow]) -> dict[str, list[int]]:
+    """Return the row indexes of each address that has only a port check and website checks."""
+    indexes_by_address: dict[str, list[int]] = {}
+    for index, row in enumerate(rows):
+        indexes_by_address.setdefault(row.address, []).append(index)
+    joinable = {}
+    for address, indexes in indexes_by_address.items():
+        websites = [i for i in indexes if rows[i].endpoint.startswith(("http://", "https://"))]
+        ports = [i for i in indexes if rows[i].endpoint.startswith("tcp://")]
+        if websites and len(ports) == 1 and len(websites) + 1 == len(indexes):
+            joinable[address] = websites + ports
+    return joinable
 
 
 def _levels(first_minute: int, history: str, end_minute: int, minute_count: int) -> str:

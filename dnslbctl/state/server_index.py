@@ -156,7 +156,7 @@ class ServerIndex:
 
     def _uses(self, address: str) -> list[ServerUse]:
         name = self.server_by_address.get(address, "")
-        return [_to_use(lb, lb.rows[index], name) for lb, index in self._index()[address]]
+        return [to_use(lb, lb.rows[index], name) for lb, index in self._index()[address]]
 
     def _index(self) -> dict[str, list[tuple[BalancerModel, int]]]:
         if self._places is None:
@@ -175,7 +175,7 @@ class ServerIndex:
         return server
 
 
-def _to_use(lb: BalancerModel, row: EndpointRow, server_name: str) -> ServerUse:
+def to_use(lb: BalancerModel, row: EndpointRow, server_name: str) -> ServerUse:
     return ServerUse(
         lb.name,
         row.state,

@@ -123,8 +123,10 @@ def find_drain(model: ViewModel, subject: str, lb: str | None) -> messages.Stand
 
     With `lb` None, look for a site drain that covers all load balancers.
     """
+    checks = model.lbs[lb].checks_of((lb, subject)) if lb is not None and lb in model.lbs else []
+    subjects = {subject, *(check.id for check in checks)}
     for override in model.overrides:
-        if (override["kind"], override["subject"], override["lb"]) == ("drain", subject, lb):
+        if (override["kind"], override["lb"]) == ("drain", lb) and override["subject"] in subjects:
             return override
     return None
 

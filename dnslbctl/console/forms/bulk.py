@@ -76,13 +76,21 @@ class BulkServerForm(BulkOverrideForm):
 
 
 def build_bulk_form(
-    command: str, keys: Sequence[RowKey | ServerKey], model: ViewModel
+    command: str,
+    keys: Sequence[RowKey | ServerKey],
+    model: ViewModel,
+    *,
+    is_whole_name: bool = False,
 ) -> BulkOverrideForm:
-    """Build the form for the command "drain", "force" or "clear"."""
+    """Build the form for the command "drain", "force" or "clear".
+
+    With `is_whole_name`, forcing down is not preselected, because it would take the name down.
+    """
     servers = tuple(key.server for key in keys if isinstance(key, ServerKey))
     label = command.capitalize()
     noun = "overrides" if command == "clear" else "servers" if servers else "endpoints"
-    fields = {"drain": (REASON, DURATION), "force": build_force_fields(is_up=True), "clear": ()}
+    force_fields = build_force_fields(suggests_down=not is_whole_name)
+    fields = {"drain": (REASON, DURATION), "force": force_fields, "clear": ()}
     make_form = partial(BulkServerForm, servers=servers) if servers else BulkOverrideForm
     rows = {key: model.find_endpoint(key) for key in keys if isinstance(key, tuple)}
     names = model.servers.server_by_address

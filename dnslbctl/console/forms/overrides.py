@@ -93,17 +93,22 @@ def build_drain_site_form(site: str) -> DrainSiteForm:
     return DrainSiteForm("Drain", target, (REASON, DURATION), "Drain", is_risky=True, site=site)
 
 
-def build_force_fields(*, is_up: bool) -> tuple[Field, ...]:
+def build_force_fields(*, suggests_down: bool) -> tuple[Field, ...]:
     """Return the fields of a force. Forcing up is never preselected: it can publish a failure."""
-    state_field = Field("kind", "state", "force-down" if is_up else "", choices=FORCE_CHOICES)
+    state_field = Field(
+        "kind", "state", "force-down" if suggests_down else "", choices=FORCE_CHOICES
+    )
     return state_field, REASON, Field("for", "duration", "1h", "30m, 2h, 1d, forever")
 
 
-def build_force_form(key: RowKey, row: EndpointRow, model: ViewModel) -> EndpointForm:
+def build_force_form(
+    key: RowKey, row: EndpointRow, model: ViewModel, *, is_whole_name: bool = False
+) -> EndpointForm:
     scope = endpoint_scope(key, model)
+    suggests_down = row.state == "up" and not is_whole_name
     return EndpointForm(
         "Force",
-        fields=(*build_force_fields(is_up=row.state == "up"), *scope.fields()),
+        fields=(*build_force_fields(suggests_down=suggests_down), *scope.fields()),
         submit_label="Force",
         is_risky=True,
         expiry_phrase="the override expires",

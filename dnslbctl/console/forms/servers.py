@@ -38,7 +38,7 @@ def build_server_form(command: str, server: messages.Server, context: RenderCont
     site = server["sites"][0] if len(server["sites"]) == 1 else ""
     fields: tuple[Field, ...] = ()
     if command == "force":
-        fields = build_force_fields(is_up=server["state"] == "up")
+        fields = build_force_fields(suggests_down=server["state"] == "up")
     elif command == "drain":
         fields = (REASON, DURATION)
     if site and command != "force":

@@ -15,6 +15,7 @@ from dnslbctl.render.changes import change_lines, folded_change_lines
 from dnslbctl.render.endpoints import endpoint_lines
 from dnslbctl.render.events import event_detail_lines
 from dnslbctl.render.members import cluster_line, member_lines
+from dnslbctl.render.names import name_lines
 from dnslbctl.render.servers import server_lines, stop_lines
 from dnslbctl.render.why import balancer_lines
 from dnslbctl.state.balancer_model import RowKey
@@ -66,6 +67,9 @@ def endpoint_details(
     if isinstance(key, SteeredKey):
         entry = find_steered(model.status, key.name)
         return [] if entry is None else steered_lines(entry)
+    if isinstance(key, str) and formatter.view == "names":
+        summary = model.names.find(key)
+        return [] if summary is None else name_lines(summary, formatter.now_s, formatter.terminal)
     if isinstance(key, str):
         if (balancer := model.lbs.get(key)) is None:
             return []
@@ -73,6 +77,8 @@ def endpoint_details(
     row = model.find_endpoint(key)
     if row is None:
         return []
+    if checks := model.lbs[key[0]].checks_of(key):
+        row = row._replace(endpoint=", ".join(check.endpoint for check in checks))
     name = model.display_name(key)
     dns_state = model.describe_dns_state(key[0], row)
     lines = endpoint_lines(

@@ -136,7 +136,10 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     endpoint_counts = status["endpoints"]
     up_count = endpoint_counts["living"]
     total = endpoint_counts["total"]
-    if formatter.shows_servers and model.servers.server_by_address:
+    if formatter.view == "names":
+        up_count = status["loadbalancers"]["healthy"]
+        total = status["loadbalancers"]["total"]
+    elif formatter.view == "servers" and model.servers.server_by_address:
         up_count = sum(server["state"] == "up" for server in model.servers.all())
         total = len(model.servers)
     up_text = "unknown" if is_health_unknown(status) else f"{up_count:,}/{total:,}"

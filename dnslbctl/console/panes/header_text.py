@@ -9,7 +9,7 @@ from rich.text import Text
 from dnslbctl.console.panes import header_content
 from dnslbctl.console.panes.header_content import Disconnection
 from dnslbctl.console.panes.row_filter_sort import PANES
-from dnslbctl.console.rows import REVIEW_LABEL, RowFormatter
+from dnslbctl.console.rows import NEXT_VIEW, REVIEW_LABEL, RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import CLICK_ACTION_KEY
 
@@ -31,7 +31,7 @@ _PAUSE_HINT = ("p", "Pause", "pause")
 _OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
     "now": (*_HISTORY_HINTS, _WHY_HINT, _PAUSE_HINT),
-    "endpoints": (*_OVERRIDE_HINTS, ("b", "By server", "view"), _WHY_HINT, _PAUSE_HINT),
+    "endpoints": (*_OVERRIDE_HINTS, ("b", "Servers", "view"), _WHY_HINT, _PAUSE_HINT),
     "members": (
         ("a", "Add voter", "add_voter"),
         ("t", "Transfer", "transfer"),
@@ -156,8 +156,8 @@ class BarRenderer:
         hints = _HINTS_BY_PANE[pane] if pane != "members" or uses_raft else ()
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
-        if self._formatter.shows_servers:
-            hints = tuple((k, "By name" if a == "view" else w, a) for k, w, a in hints)
+        next_view = NEXT_VIEW[self._formatter.view].capitalize()
+        hints = tuple((k, next_view if a == "view" else w, a) for k, w, a in hints)
         if marked:
             hints = tuple(
                 (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints

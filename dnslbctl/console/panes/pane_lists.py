@@ -10,7 +10,7 @@ from dnslb.api.server_names import (
 from dnslbctl.console.folded_rows import FoldedRows
 from dnslbctl.console.panes import row_filter_sort
 from dnslbctl.console.panes.multiselect import MarkedRows
-from dnslbctl.console.rows import RowFormatter
+from dnslbctl.console.rows import EndpointsView, RowFormatter
 from dnslbctl.console.steered_rows import SteeredKey
 from dnslbctl.console.tables.alerts import AlertTable
 from dnslbctl.console.tables.changes import ChangeTable
@@ -48,7 +48,7 @@ class PaneManager:
         self.active = row_filter_sort.PANES[0]
         """The name of the pane that has the focus."""
         self.marks = {
-            "endpoints": MarkedRows(self._endpoint_exists),
+            "endpoints": MarkedRows(self._is_listed_endpoint, self._item_keys),
             "changes": MarkedRows(self._is_held_change, fmt.change_folds.item_keys),
         }
         """The marked rows of each pane that supports multiple selection."""
@@ -97,12 +97,21 @@ class PaneManager:
         listed_keys = [key for key in self.panes["endpoints"].rows.keys if isinstance(key, tuple)]
         lb_keys = [key for key in listed_keys if key[0] == name]
         balancer = self._model.lbs.get(name)
-        return lb_keys or ([] if balancer is None else balancer.ordered_keys)
+        return lb_keys or ([] if balancer is None else balancer.listed_keys(balancer.ordered_keys))
 
-    def _endpoint_exists(self, key: Hashable) -> bool:
+    def _item_keys(self, key: Hashable) -> Sequence[Hashable]:
+        """Return what marking a row marks. In the list of names, a row stands for its endpoints."""
+        balancer = self._model.lbs.get(key) if isinstance(key, str) else None
+        if self._fmt.view == "names" and balancer is not None and balancer.rows:
+            return balancer.listed_keys(balancer.ordered_keys)
+        return (key,)
+
+    def _is_listed_endpoint(self, key: Hashable) -> bool:
         if isinstance(key, ServerKey):
             return self._model.servers.find(key.server) is not None
-        return isinstance(key, tuple) and self._model.find_endpoint(key) is not None
+        if not isinstance(key, tuple) or self._model.find_endpoint(key) is None:
+            return False
+        return self._model.lbs[key[0]].listed_key(key) == key
 
     def _is_held_change(self, key: Hashable) -> bool:
         change = self._model.newest_by_id.get(str(key))
@@ -129,13 +138,14 @@ class PaneManager:
         if self._has_chosen_view or not self._model.lbs:
             return False
         self._has_chosen_view = True
-        self._fmt.shows_servers = self._model.servers.are_main_view
-        return self._fmt.shows_servers
+        if self._model.servers.are_main_view:
+            self._fmt.view = "servers"
+        return self._fmt.view == "servers"
 
-    def switch_view(self) -> None:
-        """Switch the Endpoints pane between names and servers, and drop its marks."""
+    def switch_view(self, view: EndpointsView) -> None:
+        """Switch the Endpoints pane to a view, and drop its marks."""
         self._has_chosen_view = True
-        self._fmt.shows_servers = not self._fmt.shows_servers
+        self._fmt.view = view
         marks = self.marks["endpoints"]
         marks.unmark([*marks.keys])
         rows = self.panes["endpoints"].rows
@@ -189,7 +199,9 @@ class PaneManager:
         match pane:
             case "now":
                 return row_filter_sort.alert_keys(model, terms)
-            case "endpoints" if self._fmt.shows_servers:
+            case "endpoints" if self._fmt.view == "names":
+                return row_filter_sort.name_keys(model, terms, order)
+            case "endpoints" if self._fmt.view == "servers":
                 return row_filter_sort.server_keys(model, terms, order)
             case "endpoints":
                 return row_filter_sort.endpoint_keys(model, terms, order, self._fmt.folded_lbs)
@@ -206,8 +218,7 @@ class PaneManager:
                 return self._fmt.event_folds.list_keys(fold_events(events, cut_at))
 
     def _sort_columns(self, pane: str) -> dict[str, str]:
-        shows_servers = pane == "endpoints" and self._fmt.shows_servers
-        return row_filter_sort.SORTS.get("servers" if shows_servers else pane, {})
+        return row_filter_sort.SORTS.get(self._fmt.view if pane == "endpoints" else pane, {})
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -242,7 +253,8 @@ class PaneManager:
             self.active_rows.select(folds.set_expanded(key, not should_fold))
             self.rebuild(self.active)
             return
-        if self.active != "endpoints" or key is None or isinstance(key, ServerKey | SteeredKey):
+        has_headings = self.active == "endpoints" and self._fmt.view == "endpoints"
+        if not has_headings or key is None or isinstance(key, SteeredKey):
             return
         name = key[0] if isinstance(key, tuple) else str(key)
         (self._fmt.folded_lbs.add if should_fold else self._fmt.folded_lbs.discard)(name)
@@ -262,13 +274,18 @@ class PaneManager:
         alert = self._fmt.find_alert(alert_key)
         if pane in self._folds and row_key not in self.panes[pane].rows.keys:
             row_key = self._folds[pane].fold_containing(row_key)
-        elif isinstance(row_key, tuple) and self._fmt.shows_servers:
-            row = self._model.find_endpoint(row_key)
-            row_key = row and ServerKey(
-                server_of(row.address, self._model.servers.server_by_address)
-            )
+        elif isinstance(row_key, tuple):
+            row_key = self._row_of_endpoint(row_key)
         if self.panes[pane].rows.select(row_key) and alert is not None:
             self._alert_jumps_by_pane[pane] = (row_key, alert_key, alert["since"])
+
+    def _row_of_endpoint(self, key: RowKey) -> Hashable:
+        """Return the key of the row that shows an endpoint in the current view."""
+        if (row := self._model.find_endpoint(key)) is None:
+            return None
+        if self._fmt.view == "servers":
+            return ServerKey(server_of(row.address, self._model.servers.server_by_address))
+        return key[0] if self._fmt.view == "names" else self._model.lbs[key[0]].listed_key(key)
 
     def reset_cursor_if_resolved(self, pane: str) -> None:
         """Move the cursor to the most urgent row if the alert that the user jumped from has

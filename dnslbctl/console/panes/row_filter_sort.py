@@ -9,6 +9,8 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
 from dnslb.api.codec import time_key
+from dnslb.api.labels import format_labels
+from dnslb.api.names import sort_names
 from dnslb.api.server_names import (
     group_by_server,
 )
@@ -30,6 +32,7 @@ SORTS: dict[str, dict[str, str]] = {
     "endpoints": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "endpoint", SORT_NEWEST_FIRST: "age"},
     "members": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "member"},
     "servers": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "server", SORT_NEWEST_FIRST: "age"},
+    "names": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "name", SORT_NEWEST_FIRST: ""},
     "changes": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "record", SORT_NEWEST_FIRST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
@@ -78,12 +81,25 @@ def endpoint_keys(
             sorted_keys = _sorted_keys(balancer, sort_order)
             names = model.servers.server_by_address
             if matching_keys := balancer.filter_keys(sorted_keys, terms, names):
-                keys += (balancer.name, *matching_keys)
+                keys += (balancer.name, *balancer.listed_keys(matching_keys))
             continue
         keys.append(balancer.name)
         if balancer.name not in folded_lbs:
-            keys += _sorted_keys(balancer, sort_order)
+            keys += balancer.listed_keys(_sorted_keys(balancer, sort_order))
     return keys + last_keys
+
+
+def name_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
+    rows = [row for row in model.names.all() if not terms or matches(terms, _name_text(row))]
+    rows = sort_names(rows, ["name" if sort_order == BY_NAME else "state"])
+    if sort_order == SORT_NEWEST_FIRST:
+        rows.sort(key=lambda row: _last_change_time(model.lbs[row["name"]]), reverse=True)
+    return [row["name"] for row in rows]
+
+
+def _name_text(row: messages.Name) -> str:
+    in_dns = (*(row["published_servers"] or ()), *(row["published"] or ()))
+    return " ".join([row["name"], row["state"], *in_dns, format_labels(row["labels"]), row["note"]])
 
 
 def server_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:

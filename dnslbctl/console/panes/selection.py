@@ -40,7 +40,8 @@ class SelectionResolver:
             return None if row is None else (key, row)
         if (alert := self.alert()) is not None:
             for name in self._model.lbs:
-                if row := self._model.find_endpoint((name, alert["subject"])):
+                row = self._model.find_endpoint((name, alert["subject"]))
+                if row is not None and not row.is_joined:
                     return (name, alert["subject"]), row
             site = self.site()
             return self._endpoint_under_site_override(f"site:{site}" if site else alert["subject"])
@@ -88,6 +89,21 @@ class SelectionResolver:
             return [ServerKey(server_id(server))]
         selection = self.endpoint()
         return [] if selection is None else [selection[0]]
+
+    def is_whole_name(self) -> bool:
+        """Return whether the `targets` come from a name's row, or are all the addresses of one."""
+        if self._pane_manager.active != "endpoints":
+            return False
+        if not (marked_keys := self._pane_manager.marks["endpoints"].keys):
+            return isinstance(self.row_key(), str)
+        addresses_by_name: dict[str, set[str]] = {}
+        for key in marked_keys:
+            if isinstance(key, tuple) and (row := self._model.find_endpoint(key)):
+                addresses_by_name.setdefault(key[0], set()).add(row.address)
+        return any(
+            addresses == self._model.lbs[name].address_counts.keys()
+            for name, addresses in addresses_by_name.items()
+        )
 
     def site(self) -> str:
         """Return the site that the selected alert refers to, or "" if there is none."""

@@ -1,6 +1,6 @@
 """A modal page of suggested shell commands that can be selected and copied."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import ClassVar
 
 from textual.app import ComposeResult
@@ -12,6 +12,7 @@ from textual.screen import ModalScreen
 from dnslbctl.console.recovery_advice import RecoveryStep
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import StyledText
+from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.text.output import Line
 
 
@@ -19,11 +20,13 @@ class RecoveryCommandsScreen(ModalScreen[None]):
     """The page of troubleshooting commands for one problem.
 
     `summary` describes the problem, and `copy_to_clipboard` is called with the selected command.
+    `run_probe` runs a step that repeats a check; it is None if the console may not do that.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,enter", "leave", priority=True),
         Binding("y", "copy", priority=True),
+        Binding("x", "probe", priority=True),
         Binding("down,j,tab", "choose(1)", priority=True),
         Binding("up,k,shift+tab", "choose(-1)", priority=True),
     ]
@@ -34,18 +37,19 @@ class RecoveryCommandsScreen(ModalScreen[None]):
         summary: Sequence[Line],
         steps: Sequence[RecoveryStep],
         copy_to_clipboard: Callable[[str], None],
+        run_probe: Callable[[RowKey], Awaitable[None]] | None,
     ) -> None:
         super().__init__()
         self._styler = styler
         self._summary = summary
         self._steps = steps
         self._copy_to_clipboard = copy_to_clipboard
+        self._run_probe = run_probe
         self._selected_index = 0
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
             box.border_title = Content("Troubleshoot")
-            box.border_subtitle = "j/k select, y copies, esc closes"
             yield StyledText(self._styler, name="about")
             for index in range(len(self._steps)):
                 yield StyledText(self._styler, name=f"step-{index}")
@@ -56,7 +60,10 @@ class RecoveryCommandsScreen(ModalScreen[None]):
         self._paint_steps()
 
     def _paint_steps(self) -> None:
-        for index, (purpose, command) in enumerate(self._steps):
+        can_run = self._run_probe and self._steps[self._selected_index].probed_key
+        hint = f"j/k select, {'x runs it, ' if can_run else ''}y copies, esc closes"
+        self.query_one(VerticalScroll).border_subtitle = hint
+        for index, (purpose, command, _) in enumerate(self._steps):
             mark, tone = ("> ", "key") if index == self._selected_index else ("  ", "")
             lines: list[Line] = [[], [(purpose, "dim")], [(mark, tone), (command, tone or "bold")]]
             self.query_one(f"#step-{index}", StyledText).show(lines)
@@ -68,6 +75,10 @@ class RecoveryCommandsScreen(ModalScreen[None]):
 
     def action_copy(self) -> None:
         self._copy_to_clipboard(self._steps[self._selected_index].command)
+
+    async def action_probe(self) -> None:
+        if self._run_probe and (key := self._steps[self._selected_index].probed_key):
+            await self._run_probe(key)
 
     def action_leave(self) -> None:
         self.dismiss(None)

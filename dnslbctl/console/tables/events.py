@@ -39,7 +39,8 @@ class EventTable(Table[_EventRow]):
             return _EventRow(fold.items[0], message)
         if isinstance(key, int) and (event := self._fmt.find_event(key)) is not None:
             message = event_message(event)
-            if folds.is_nested(key) and event.get("lb"):
+            # Names can share an endpoint, and each has its own event about it.
+            if event.get("lb") and (event.get("kind") == "verdict" or folds.is_nested(key)):
                 message = f"{sanitize(event['lb'])}: {message}"
             return _EventRow(event, message)
         return None

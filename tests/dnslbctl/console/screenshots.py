@@ -66,7 +66,7 @@ class ScreenshotSpec:
 SCREENSHOTS = (
     ScreenshotSpec("all", LARGE_SIZE, ("2",), "addresses  "),
     ScreenshotSpec("now", SMALL_SIZE, (), "x Review"),
-    ScreenshotSpec("endpoints", SMALL_SIZE, ("b",), "in → held"),
+    ScreenshotSpec("endpoints", SMALL_SIZE, ("b", "b"), "in → held"),
     ScreenshotSpec(
         "drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", typed_text="disk swap"
     ),
@@ -79,8 +79,8 @@ SCREENSHOTS = (
     ),
     ScreenshotSpec("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
     ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "default port"),
-    ScreenshotSpec("ascii", SMALL_SIZE, ("b",), "in -> held", use_unicode=False),
-    ScreenshotSpec("servers", SMALL_SIZE, ("2",), "b By name"),
+    ScreenshotSpec("ascii", SMALL_SIZE, ("b", "b"), "in -> held", use_unicode=False),
+    ScreenshotSpec("servers", SMALL_SIZE, ("2",), "b Names"),
     ScreenshotSpec("incidents", SMALL_SIZE, ("i",), "Note: the journal"),
     ScreenshotSpec("uptime", SMALL_SIZE, ("u",), "The bars run"),
     # This one comes last, because it changes the cluster.

@@ -36,7 +36,7 @@ def test_rows_and_counts_follow_the_machines(served):
 
 @pytest.mark.parametrize(
     ("keys", "lb"),
-    [(["2"], None), (["b"], FIRST_NAME), (["b", "space", "space"], FIRST_NAME)],
+    [(["2"], None), (["b", "b"], FIRST_NAME), (["b", "b", "space", "space"], FIRST_NAME)],
     ids=["server", "endpoint", "marked-endpoints"],
 )
 def test_drain_is_one_command_with_the_name(served, keys, lb):

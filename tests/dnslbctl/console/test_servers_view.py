@@ -68,7 +68,7 @@ def test_rejection_is_not_preselected_and_needs_a_confirmation(served):
 def test_commands_on_a_server_are_one_command_for_its_address(served):
     async def scenario(driver):
         await driver.press("2")
-        await driver.wait_text("6 of 6", "to review 6 held withdrawals", "b By name")
+        await driver.wait_text("6 of 6", "to review 6 held withdrawals", "b Names")
         await driver.press("f")
         await driver.wait_text("Force a server", "choose the state")
         await driver.press("escape", "d")
@@ -123,7 +123,7 @@ def test_preview_that_is_late_for_the_opening_form_is_requested_again(served, mo
 
 def test_form_on_a_name_offers_the_other_names_of_the_server(served):
     async def scenario(driver):
-        await driver.press("b", "d")
+        await driver.press("b", "b", "d")
         await driver.wait_text(f"5 other names use {FAILED[0]}", "--lb n000.example.org")
         await driver.write("disk swap")
         await driver.press("tab", "tab", "right")

@@ -90,7 +90,7 @@ def test_drain_of_all_endpoints_of_a_name_skips_the_last_and_needs_confirmation(
         await driver.wait_text(
             "3 endpoints of 1 name", "skipped: draining 203.0.113.12", "type y to confirm"
         )
-        await driver.press("escape", "f", "tab")
+        await driver.press("escape", "f", "right", "tab")
         await driver.write("move")
         await driver.wait_text(
             "mail.example.org  healthy endpoints drop from 3 to 0", "type y to confirm"
