@@ -378,6 +378,7 @@ async def test_endpoint_search_yields_to_event_loop() -> None:
 
 NAME_QUERIES = [
     ("/v1/endpoints?lb=www.example.org", None),
+    ("/v1/names", None),
     ("/v1/servers", None),
     ("/v1/drains", None),
     ("/v1/why/www.example.org", None),

@@ -66,6 +66,7 @@ class ScreenshotSpec:
 SCREENSHOTS = (
     ScreenshotSpec("all", LARGE_SIZE, ("2",), "addresses  "),
     ScreenshotSpec("now", SMALL_SIZE, (), "x Review"),
+    ScreenshotSpec("names", SMALL_SIZE, ("b",), "b Endpoints"),
     ScreenshotSpec("endpoints", SMALL_SIZE, ("b", "b"), "in → held"),
     ScreenshotSpec(
         "drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", typed_text="disk swap"
