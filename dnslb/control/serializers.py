@@ -744,6 +744,8 @@ def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
         fields["declared_by"] = declared_by_message(view)
     if view.config.labels:
         fields["labels"] = dict(view.config.labels)
+    if view.down_from_start:
+        fields["down_from_start"] = sorted(view.down_from_start)
     return fields
 
 

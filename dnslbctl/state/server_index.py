@@ -192,4 +192,5 @@ def to_use(lb: BalancerModel, row: EndpointRow, server_name: str) -> ServerUse:
         row.address,
         row.priority,
         lb.head["desired"],
+        row.address in lb.head.get("down_from_start", ()),
     )
