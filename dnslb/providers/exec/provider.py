@@ -5,6 +5,7 @@
 contract.
 """
 
+from itertools import batched
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -99,8 +100,8 @@ class ExecSession:
             query_names.add(marker_name(zone))
         sorted_names = sorted(query_names)
         records: list[ServiceRecord] = []
-        for start in range(0, len(sorted_names), NAMES_PER_CALL_MAX):
-            records += await self._run_get(zone, sorted_names[start : start + NAMES_PER_CALL_MAX])
+        for batch in batched(sorted_names, NAMES_PER_CALL_MAX, strict=False):
+            records += await self._run_get(zone, batch)
         wildcards = find_wildcards(zone, hosts, ((record.name, record.rtype) for record in records))
         # The rest of the zone was not read, so it never counts as empty.
         n_records = len(records) + 1
