@@ -2,9 +2,9 @@
 
 import secrets
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 
 import trio
+from msgspec import structs
 
 from dnslb.control.request_parsing import parse_command_parameters
 from dnslb.errors import CommandRefused, NoLeader
@@ -39,7 +39,9 @@ async def run_command(
         if await request.has_left():
             raise CommandRefused(_DISCONNECT_REASON)
         command_id = client_command_id or (secrets.token_hex(8) if stamp else "")
-        stamped_command = replace(command, id=command_id, stamp=earliest_stamp(client_stamp, stamp))
+        stamped_command = structs.replace(
+            command, id=command_id, stamp=earliest_stamp(client_stamp, stamp)
+        )
         remaining_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
         return await operations.perform(stamped_command, remaining_s)
 

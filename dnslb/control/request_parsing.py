@@ -115,7 +115,7 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         reason=reason,
         lb=_parse_text_field(fields, "lb") or None,
         expires_wall=_parse_expiry(fields, wall_s),
-        insist=_bool(fields, "insist"),
+        is_confirmed=_bool(fields, "insist"),
         delete=_bool(fields, "delete"),
         wait=_bool(fields, "wait"),
         for_s=_parse_seconds_field(fields, "for_seconds"),

@@ -41,7 +41,7 @@ def test_command_with_all_fields_is_parsed() -> None:
         reason="kernel update",
         lb="www.example.org",
         expires_wall=1060.0,
-        insist=True,
+        is_confirmed=True,
         for_s=60.0,
         keep_others=True,
     )

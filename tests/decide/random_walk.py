@@ -304,13 +304,13 @@ class RandomWalk(DeferredControllerSim):
                 name = rng.choice(self.status.released_names)
                 self.command("release", name, delete=rng.random() < 0.5)
             case _:
-                should_insist = rng.random() < 0.5
+                is_confirmed = rng.random() < 0.5
                 self.command(
                     command_kind,
                     address,
                     lb=lb.name,
                     expires_wall=expires_wall,
-                    insist=should_insist,
+                    is_confirmed=is_confirmed,
                 )
 
     def _edit_externally(self) -> None:

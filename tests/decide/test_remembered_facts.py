@@ -276,14 +276,14 @@ def test_pause_does_not_store_the_failure_of_a_withdrawn_address():
 
 def test_down_after_continues_over_a_restart_during_a_force_up():
     sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=60))
-    assert sim.command("force-up", A, insist=True).ok
+    assert sim.command("force-up", A, is_confirmed=True).ok
     sim.vote_all({A: "down"})
     sim.wait(70)
     sim = successor_of(sim).start()
     sim.vote_all({A: "down", B: "up"})
     sim.wait(15)
     assert sim.dns(WWW) == (A, B)
-    assert sim.command("clear", A, insist=True).ok
+    assert sim.command("clear", A, is_confirmed=True).ok
     sim.wait(5)
     assert sim.dns(WWW) == (B,)
     assert sim.state.failures == {}
@@ -307,7 +307,7 @@ def test_failures_kept_on_purpose_leave_room_for_a_pending_failover(monkeypatch)
     monkeypatch.setattr(timer_rows, "ROWS_MAX", 2)
     kept_lbs = [make_balancer(f"n{i}.{ZONE}", IP_C, IP_D) for i in range(3)]
     sim = healthy_sim(*kept_lbs, make_balancer(WWW, A, B))
-    assert sim.command("force-up", IP_C, insist=True).ok
+    assert sim.command("force-up", IP_C, is_confirmed=True).ok
     sim.vote_all({IP_C: "down"})
     sim.wait(10)
     assert len(sim.state.failures) == 2

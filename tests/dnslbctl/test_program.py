@@ -8,11 +8,11 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.cluster import ClusterView
@@ -161,7 +161,7 @@ def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) ->
         ("undrain 192.0.2.2", Command("clear", ("192.0.2.2",), "")),
         (
             "--yes --lb api.example.org drain 192.0.2.1 --reason r",
-            Command("drain", ("192.0.2.1",), "", "r", "api.example.org", insist=True),
+            Command("drain", ("192.0.2.1",), "", "r", "api.example.org", is_confirmed=True),
         ),
     ],
 )
@@ -172,14 +172,14 @@ def test_commands_arrive_as_they_were_given(
     ((received_command, timeout_s),) = daemon.fake_ops.commands
     assert timeout_s == 30.0
     assert received_command.keep_others == (command.kind == "drain")
-    assert replace(received_command, keep_others=False) == Command(
+    assert structs.replace(received_command, keep_others=False) == Command(
         command.kind,
         command.subjects,
         received_command.by,
         command.reason,
         command.lb,
         command.expires_wall,
-        command.insist,
+        command.is_confirmed,
         command.delete,
         for_s=command.expires_wall and command.expires_wall - NOW_WALL,
         id=received_command.id,
@@ -425,7 +425,7 @@ def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> Non
         session.type_text(answer)
         assert session.wait_exit() == exit_code
         assert len(daemon.fake_ops.commands) == command_count
-    assert daemon.fake_ops.commands[0][0].insist is False, "yes to the list is no --yes"
+    assert daemon.fake_ops.commands[0][0].is_confirmed is False, "yes to the list is no --yes"
 
 
 def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:

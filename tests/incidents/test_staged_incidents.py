@@ -49,7 +49,7 @@ def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
-    assert notifier.sim.command("force-down", B, insist=True).ok
+    assert notifier.sim.command("force-down", B, is_confirmed=True).ok
     assert notifier.collect_incidents(2) == []
     notifier.sim.vote_all({B: vote})
     assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
@@ -881,7 +881,7 @@ def test_first_down_name_opens_a_page_if_the_incident_has_used_its_second_key():
 
 def test_override_of_the_last_server_is_not_part_of_a_bad_deploy():
     notifier = held_deploy()
-    assert notifier.sim.command("force-down", IP_C, insist=True).ok
+    assert notifier.sim.command("force-down", IP_C, is_confirmed=True).ok
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
     assert len(notifier.log.incidents) == 2
 

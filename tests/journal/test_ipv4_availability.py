@@ -66,7 +66,7 @@ async def test_only_time_without_any_ipv4_address_of_a_dual_stack_name_counts(
 
 async def test_drain_counts_until_the_name_lists_no_ipv4_address(tmp_path: Path) -> None:
     sim = recorded_sim(tmp_path, PRIMARY)
-    assert sim.command("drain", PRIMARY_V4, insist=True).ok
+    assert sim.command("drain", PRIMARY_V4, is_confirmed=True).ok
     sim.wait(15)
     sim.settings = settings_of([PRIMARY_V6])
     sim.feed(SettingsChanged(sim.settings))

@@ -204,7 +204,7 @@ class ScenarioRunner:
         result = self.sim.command(
             kind,  # type: ignore[arg-type]
             *subjects,
-            insist="--yes" in args,
+            is_confirmed="--yes" in args,
             delete="--delete" in args,
         )
         return [f"{'done' if result.ok else 'refused'}: {result.sentence}"]

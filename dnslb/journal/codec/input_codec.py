@@ -15,6 +15,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 import msgspec
+from msgspec import structs
 
 from dnslb.decide.events_and_actions import (
     CommandReceived,
@@ -357,7 +358,7 @@ def decode_command(raw_json: bytes) -> CommandReceived:
     event = msgspec.json.decode(raw_json, type=CommandReceived)
     if "is_from_earlier_release" in msgspec.json.decode(raw_json)["command"]:
         return event
-    return replace(event, command=replace(event.command, is_from_earlier_release=True))
+    return replace(event, command=structs.replace(event.command, is_from_earlier_release=True))
 
 
 def _raw(value: object) -> msgspec.Raw:

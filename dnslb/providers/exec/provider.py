@@ -5,10 +5,10 @@
 contract.
 """
 
-from itertools import batched
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import batched
 
 import trio
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec import structs
 
 from dnslb.cli.zones import plan, plan_apply
 from dnslb.cli.zones.plan_apply import (
@@ -315,7 +316,9 @@ async def test_changes_that_an_earlier_batch_released_are_not_approved_again(
     monkeypatch.setattr(
         Daemon,
         "perform",
-        lambda self, cmd, limit: original_perform(self, replace(cmd, subjects=change_ids), limit),
+        lambda self, cmd, limit: original_perform(
+            self, structs.replace(cmd, subjects=change_ids), limit
+        ),
     )
     async with running_daemon(tmp_path, make_status(WWW_LB, changes=tuple(held_changes))) as daemon:
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None

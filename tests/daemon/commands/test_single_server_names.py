@@ -24,7 +24,9 @@ async def test_confirmed_drain_leaves_out_the_name_and_announces_its_outage(
             await rig.run("drain", subject, keep_others=True)
         assert not drained_names(rig)
         for reason in ("reboot", "reboot", "deployment"):
-            reply = await rig.run("drain", subject, insist=True, keep_others=True, reason=reason)
+            reply = await rig.run(
+                "drain", subject, is_confirmed=True, keep_others=True, reason=reason
+            )
             assert reply.ok
             assert OUTAGE in reply.sentences[0]
             assert reply.sentences[-1] == f"web1: the TTL has passed, but {OUTAGE} it is stopped"
@@ -45,7 +47,7 @@ async def test_repeated_drain_leaves_out_a_name_that_was_added_meanwhile(
         rig.report()
         rig.sim.wait(5)
         assert rig.sim.dns(SOLO.name) == (WEB1,)
-        assert (await rig.run("drain", "web1", insist=True, keep_others=True)).ok
+        assert (await rig.run("drain", "web1", is_confirmed=True, keep_others=True)).ok
         assert drained_names(rig) == {WWW.name}
 
 
@@ -55,7 +57,7 @@ async def test_last_healthy_server_of_another_name_is_still_refused(
     async with leader(WWW, SOLO) as rig:
         await rig.fail("www", WEB2)
         with pytest.raises(CommandRefused, match=f"{WWW.name} with no healthy endpoint"):
-            await rig.run("drain", "web1", insist=True)
+            await rig.run("drain", "web1", is_confirmed=True)
 
 
 async def test_drain_that_selects_only_such_names_is_still_refused(
@@ -63,14 +65,14 @@ async def test_drain_that_selects_only_such_names_is_still_refused(
 ) -> None:
     async with leader(WWW, SOLO) as rig:
         with pytest.raises(CommandRefused, match="--yes cannot override this"):
-            await rig.run("drain", "web1", insist=True, lb=SOLO.name)
+            await rig.run("drain", "web1", is_confirmed=True, lb=SOLO.name)
 
 
 async def test_name_that_gets_a_second_server_keeps_the_first_until_the_drain_is_repeated(
     autojump_clock: MockClock,
 ) -> None:
     async with leader(WWW, SOLO) as rig:
-        assert (await rig.run("drain", "web1", insist=True, keep_others=True)).ok
+        assert (await rig.run("drain", "web1", is_confirmed=True, keep_others=True)).ok
         rig.load(WWW, site("solo"))
         rig.sim.wait(5)
         rig.report()

@@ -42,7 +42,7 @@ def test_drain_that_relies_on_unknown_health_needs_confirmation(
     assert not response.ok
     assert "use --yes to drain" in response.sentence
     assert IP_1 in sim.dns(WWW)
-    assert sim.command("drain", subject, insist=True).ok
+    assert sim.command("drain", subject, is_confirmed=True).ok
     assert IP_1 not in sim.dns(WWW)
 
 
@@ -66,14 +66,14 @@ def test_drain_that_removes_nothing_from_dns_needs_no_confirmation() -> None:
 def test_repeated_drain_needs_no_confirmation() -> None:
     sim = sim_with_votes("unknown unknown unknown")
     sim.command("pause")
-    assert sim.command("drain", IP_1, insist=True).ok
+    assert sim.command("drain", IP_1, is_confirmed=True).ok
     assert sim.command("drain", IP_1).ok
 
 
 @pytest.mark.parametrize("min_published", [0, 1])
 def test_last_healthy_address_cannot_be_drained_even_with_yes(min_published: int) -> None:
     response = sim_with_votes("up unknown unknown", min_published).command(
-        "drain", IP_1, insist=True
+        "drain", IP_1, is_confirmed=True
     )
     assert not response.ok
     assert response.sentence.endswith(f"no healthy endpoint; --yes cannot override this. {WAIT}")
@@ -82,7 +82,7 @@ def test_last_healthy_address_cannot_be_drained_even_with_yes(min_published: int
 def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
     sim = sim_with_votes("up down down")
     sim.vote_all("unknown")
-    response = sim.command("drain", IP_1, insist=True)
+    response = sim.command("drain", IP_1, is_confirmed=True)
     assert not response.ok
     assert response.sentence.endswith(f"no published address; --yes cannot override this. {WAIT}")
 
@@ -98,7 +98,7 @@ def test_failed_address_that_is_still_published_does_not_count_as_remaining(
     sim.vote_all(dict.fromkeys(failed, "down"))
     assert "use --yes to drain" in sim.command("drain", subject).sentence
     assert sim.dns(WWW) == (IP_1, IP_2, IP_3)
-    assert sim.command("drain", subject, insist=True).ok
+    assert sim.command("drain", subject, is_confirmed=True).ok
     assert sim.dns(WWW) == (IP_2, IP_3)
 
 
@@ -143,7 +143,7 @@ def test_site_drain_that_brings_a_drained_address_back_needs_confirmation() -> N
     response = sim.command("drain", "site:fra")
     assert response.sentence.startswith(f"a drained address may return to DNS for {WWW}")
     assert sim.dns(WWW) == (IP_2, IP_3)
-    assert sim.command("drain", "site:fra", insist=True).ok
+    assert sim.command("drain", "site:fra", is_confirmed=True).ok
     assert sim.dns(WWW) == (IP_1,)
 
 
@@ -156,7 +156,7 @@ def test_site_drain_that_makes_when_all_down_publish_all_needs_confirmation(vote
     response = sim.command("drain", "site:fra")
     assert response.sentence.startswith(f"a drained address may return to DNS for {WWW}")
     assert sim.dns(WWW) == (IP_2,)
-    assert sim.command("drain", "site:fra", insist=True).ok
+    assert sim.command("drain", "site:fra", is_confirmed=True).ok
     assert sim.dns(WWW) == (IP_1, IP_2)
 
 
@@ -195,7 +195,7 @@ def test_last_working_ipv4_address_needs_confirmation(subject: str) -> None:
     sim = settle(start(lb), IP_1)
     assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
     assert sim.dns(WWW) == (IP_2,)
-    assert sim.command("drain", subject, insist=True).ok
+    assert sim.command("drain", subject, is_confirmed=True).ok
 
 
 @pytest.mark.parametrize("subject", [IP_2, "site:fra"])
@@ -204,7 +204,7 @@ def test_drain_that_would_delete_the_a_record_needs_confirmation(subject: str) -
     assert sim.command("drain", IP_1).ok
     assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
     assert sim.dns(WWW) == (IP_2,)
-    assert sim.command("drain", subject, insist=True).ok
+    assert sim.command("drain", subject, is_confirmed=True).ok
 
 
 def test_drain_that_moves_a_name_to_an_ipv4_standby_needs_no_confirmation() -> None:
@@ -258,7 +258,7 @@ def test_last_address_of_a_failed_name_is_drained_only_if_another_may_replace_it
 def test_failed_name_keeps_its_a_record_if_only_ipv6_could_replace_the_drained_server() -> None:
     sim = broken_after_first_deploy(make_balancer(WWW, IP_2, IPV6_1, IPV6_2), IPV6_1)
     assert sim.command("pause").ok  # Both drains must take effect together.
-    assert all(sim.command("drain", address, insist=True).ok for address in (IPV6_2, IP_2))
+    assert all(sim.command("drain", address, is_confirmed=True).ok for address in (IPV6_2, IP_2))
     assert sim.command("resume").ok
     sim.wait(10)
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_2,), (IPV6_2,))

@@ -97,8 +97,8 @@ class RandomRun:
         return [Command(kind, (s,), "kim", "test", lb=rng.choice([None, *NAMES])) for s in subjects]
 
 
-def run(sim: ControllerSim, command: Command, *, insist: bool) -> tuple[bool, str]:
-    fields = {"lb": command.lb, "delete": command.delete, "insist": insist}
+def run(sim: ControllerSim, command: Command, *, is_confirmed: bool) -> tuple[bool, str]:
+    fields = {"lb": command.lb, "delete": command.delete, "is_confirmed": is_confirmed}
     response = sim.command(command.kind, *command.subjects, **fields)
     return response.ok, response.sentence
 
@@ -155,10 +155,10 @@ def check_one_forecast(state: RandomRun) -> None:
     for command, outcome in zip(commands, forecast.commands, strict=True):
         for each_sim in state.sims:
             if outcome.risk:
-                is_ok, sentence = run(each_sim, command, insist=False)
+                is_ok, sentence = run(each_sim, command, is_confirmed=False)
                 assert not is_ok
                 assert sentence.startswith(outcome.risk)
-            result = run(each_sim, command, insist=bool(outcome.risk))
+            result = run(each_sim, command, is_confirmed=bool(outcome.risk))
             assert result == (not outcome.is_refused, outcome.sentence)
         clauses = re.sub(r"; [^;]+ no other server, and will be down .*", "", outcome.sentence)
         assert outcome.replacement == "".join(clauses.partition("this replaces")[1:])

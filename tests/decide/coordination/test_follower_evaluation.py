@@ -168,7 +168,9 @@ class ComparedFollowers:
             for member in self.members:
                 member.wait(seconds)
         elif action == "command":
-            self.leader.command(rng.choice(["drain", "clear"]), rng.choice(ADDRESSES), insist=True)
+            self.leader.command(
+                rng.choice(["drain", "clear"]), rng.choice(ADDRESSES), is_confirmed=True
+            )
         else:
             self.leader.lose_responses(is_applied=rng.random() < 0.5)
 

@@ -156,7 +156,7 @@ def test_fallback_lifts_no_hold_without_5xx_or_with_a_stricter_limit(status, lim
 
 def test_error_of_a_drained_server_lifts_no_hold():
     sim = on_fallback()
-    assert sim.command("drain", A, insist=True).ok
+    assert sim.command("drain", A, is_confirmed=True).ok
     respond_with(sim, A, 503)
     assert sim.held_ids()
 

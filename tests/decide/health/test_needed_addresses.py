@@ -41,7 +41,7 @@ def test_damped_address_returns_when_no_published_one_is_up(policy, vote):
 
 def test_damped_address_replaces_an_overridden_one():
     sim = with_damped_primary()
-    assert sim.command("force-down", B, insist=True).ok
+    assert sim.command("force-down", B, is_confirmed=True).ok
     sim.wait(1)
     assert sim.dns(WWW) == (A,)
 

@@ -51,7 +51,7 @@ def test_drain_is_refused_as_a_whole():
     sim = start(BOTH, named(API, web1=WEB1, web2=WEB2))
     assert sim.command("drain", "web2", lb=API).ok
     overrides = dict(sim.state.operator.overrides)
-    assert not sim.command("drain", "web1", insist=True).ok
+    assert not sim.command("drain", "web1", is_confirmed=True).ok
     assert sim.state.operator.overrides == overrides
 
 

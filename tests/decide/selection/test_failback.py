@@ -57,7 +57,7 @@ def test_an_address_that_never_left_dns_needs_no_approval() -> None:
     sim = start_sim(IP_A, IP_B, min_published=2)
     fail_and_recover(sim, IP_A)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert sim.command("drain", IP_A, insist=True).ok
+    assert sim.command("drain", IP_A, is_confirmed=True).ok
     assert sim.dns(WWW) == (IP_B,)
     assert sim.command("clear", IP_A).ok
     sim.wait(5)

@@ -119,7 +119,7 @@ def test_record_moves_to_a_standby_whose_ipv4_result_is_still_missing(kind: Comm
     sim = healthy_sim(settings_of(PRIMARY, STANDBY))
     sim.vote_all({STANDBY_V4: "unknown"})
     for address in (PRIMARY_V6, PRIMARY_V4):
-        assert sim.command(kind, address, insist=True).ok
+        assert sim.command(kind, address, is_confirmed=True).ok
     assert published(sim) == STANDBY
 
 

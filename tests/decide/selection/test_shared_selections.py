@@ -72,7 +72,7 @@ def take_steps(sim: ControllerSim, seed: int) -> Iterator[None]:
         states = rng.choices(["up", "down", "unknown"], [4, 4, 1], k=5)
         kind = rng.choice(["drain", "force-down", "force-up", "clear"])
         if "overridden.example.org" in sim.settings.by_name:
-            sim.command(kind, B, lb="overridden.example.org", insist=True)
+            sim.command(kind, B, lb="overridden.example.org", is_confirmed=True)
         replace_address(sim, "replaced.example.org", rng.choice([C, C, NEW]))
         sim.vote_all(dict(zip((f"tcp://{A}:80", OWN_CHECK, B, C, IPV6), states, strict=True)))
         yield

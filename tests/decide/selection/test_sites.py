@@ -115,7 +115,7 @@ def test_site_drain_below_min_published_is_refused_unless_the_operator_insists()
     response = sim.command("drain", "site:fra")
     assert not response.ok
     assert response.sentence.startswith(f"{WWW} would have fewer healthy addresses")
-    assert sim.command("drain", "site:fra", insist=True).ok
+    assert sim.command("drain", "site:fra", is_confirmed=True).ok
     assert sim.dns(WWW) == (AMS_IP_1,)
 
 

@@ -108,7 +108,7 @@ def test_address_that_may_be_needed_stays(results: Results) -> None:
 def test_presumption_does_not_count_if_the_other_server_is_drained() -> None:
     sim = first_start()
     report(sim, A_WORKS | B_WORKS)
-    assert sim.command("drain", B, lb=NAME, insist=True).ok
+    assert sim.command("drain", B, lb=NAME, is_confirmed=True).ok
     report(sim, A_PRESUMED | B_WORKS)
     assert A in sim.dns(NAME)
     assert not sim.status.loadbalancers[NAME].down_addresses

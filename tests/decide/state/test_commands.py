@@ -24,9 +24,9 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
     assert response.ok
     assert response.sentence == f"{A} in {WWW} is drained"
     assert sim.dns(WWW) == (B,)
-    assert not sim.command("drain", B, insist=True).ok
+    assert not sim.command("drain", B, is_confirmed=True).ok
     assert sim.command("clear", A).ok
-    assert sim.command("drain", SHARED_URL, insist=True).ok is False
+    assert sim.command("drain", SHARED_URL, is_confirmed=True).ok is False
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
 

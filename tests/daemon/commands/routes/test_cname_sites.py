@@ -51,7 +51,7 @@ async def test_only_working_server_of_a_cname_must_not_stop_even_if_the_drain_is
             assert reply.sentences[-1].startswith(f"do not stop web1: {NEEDED}")
             assert (await rig.advice()).startswith(f"do not stop: {NEEDED}")
             await rig.fail("app", target)
-        reply = await rig.run("drain", "web1", insist=True)
+        reply = await rig.run("drain", "web1", is_confirmed=True)
         assert reply.ok
         assert NEEDED in reply.sentences[-1]
 

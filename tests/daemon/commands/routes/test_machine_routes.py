@@ -203,7 +203,7 @@ async def test_server_that_would_end_an_outage_must_not_stop(
 
     async with leader(lb) as rig, trio.open_nursery() as nursery:
         nursery.start_soon(crash)
-        reply = await rig.run("drain", "web1", insist=is_confirmed)
+        reply = await rig.run("drain", "web1", is_confirmed=is_confirmed)
         assert reply.ok == is_confirmed
         assert "do not stop" in reply.sentences[-1]
         assert (await rig.advice()).startswith("do not stop: it is needed to end the outage of www")

@@ -31,7 +31,7 @@ async def advice_by_address(rig: DeployRig) -> dict[str, str]:
 
 
 async def drain_site_and_outlast_ttl(rig: DeployRig) -> None:
-    await rig.run("drain", "site:fra", wait=False, insist=True)
+    await rig.run("drain", "site:fra", wait=False, is_confirmed=True)
     await trio.sleep(20)
 
 
@@ -39,7 +39,7 @@ async def test_wait_for_a_large_site_ends_with_the_advice_that_the_views_show(
     autojump_clock: MockClock,
 ) -> None:
     async with leader(WWW, servers={}) as rig:
-        reply = await rig.run("drain", "site:fra", insist=True)
+        reply = await rig.run("drain", "site:fra", is_confirmed=True)
         assert reply.ok
         assert reply.sentences[-1].endswith(f" more: {SAFE}")
         assert await advice_by_address(rig) == dict.fromkeys(DRAINED, SAFE)

@@ -5,7 +5,7 @@ The advice on when to stop a drained server makes the same calculation.
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -116,7 +116,7 @@ async def test_drain_of_the_same_server_or_with_yes_does_not_wait(
 ) -> None:
     async with drained_web1() as rig:
         await rig.run("clear", "web1", wait=False)
-        assert (await rig.run("drain", server, 20.0, insist=is_confirmed)).ok
+        assert (await rig.run("drain", server, 20.0, is_confirmed=is_confirmed)).ok
         assert stored_labels(rig)
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import structs
 from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
@@ -121,9 +122,11 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
 
     run_console(daemon.path, scenario)
     assert {timeout_s for _, timeout_s in daemon.fake_ops.commands} == {30.0}
-    sent_commands = [replace(cmd, by="", id="", for_s=None) for cmd, _ in daemon.fake_ops.commands]
+    sent_commands = [
+        structs.replace(cmd, by="", id="", for_s=None) for cmd, _ in daemon.fake_ops.commands
+    ]
     assert sent_commands == [
-        replace(command, keep_others=command.kind == "drain")
+        structs.replace(command, keep_others=command.kind == "drain")
         for _, command in COMMAND_CASES
         for _ in range(2 if command in refused_commands else 1)
     ]
@@ -255,7 +258,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
 
     run_console(daemon.path, scenario)
     ((command, _),) = daemon.fake_ops.commands
-    assert command.insist
+    assert command.is_confirmed
 
 
 def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:

@@ -4,6 +4,7 @@ from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
+from msgspec import structs
 
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
@@ -53,7 +54,9 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
 
     with patch.object(daemon.fake_ops, "perform", perform_command):
         run_console(daemon.path, scenario)
-    commands = sorted((replace(cmd, by="", id="") for cmd, _ in daemon.fake_ops.commands), key=str)
+    commands = sorted(
+        (structs.replace(cmd, by="", id="") for cmd, _ in daemon.fake_ops.commands), key=str
+    )
     assert commands == [
         Command("drain", (url,), "", "disk swap", lb, NOW_WALL + 7200, for_s=7200, keep_others=True)
         for url, lb in ((WWW_URL, "www.example.org"), (MAIL_URL, "mail.example.org"))
