@@ -5,7 +5,7 @@ name as `UpdateFacts`, and words the obstacles that concern it. The rules only e
 decides what is written, and the watchdog detects a blocked failover without them.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set as AbstractSet
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set as AbstractSet
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
@@ -18,8 +18,10 @@ from dnslb.model.views.status import ChangeView, StatusAlert
 class ZoneFailure(NamedTuple):
     """What a failing zone cannot write."""
 
+    refused_names: Collection[str]
+    """The names that the provider refuses; empty if the whole zone fails."""
     refused_ips_by_name: Mapping[str, AbstractSet[str]]
-    """The addresses whose withdrawal or addition was refused; empty if the whole zone fails."""
+    """For those names, the addresses whose withdrawal or addition was refused."""
 
     @classmethod
     def of(cls, zone: ZoneState) -> Self | None:
@@ -27,7 +29,7 @@ class ZoneFailure(NamedTuple):
         errors = zone.errors
         if errors.current_failure is None:
             return None
-        return cls(errors.quarantine.refused_addresses if errors.refused_names else {})
+        return cls(errors.refused_names, errors.quarantine.refused_addresses)
 
 
 class UpdateFacts(NamedTuple):
@@ -142,16 +144,14 @@ def _failing(facts: UpdateFacts) -> Iterator[UpdateObstacle]:
         yield Condition.STORE_ERROR
     if facts.has_lookup_error:
         yield Condition.LOOKUP_ERROR
-    if facts.zone_failure is None:
+    if (failure := facts.zone_failure) is None:
         return
-    refused_ips_by_name = facts.zone_failure.refused_ips_by_name
-    if not refused_ips_by_name:
+    if not failure.refused_names:
         yield Condition.ZONE_ERROR
+    if facts.name not in failure.refused_names or facts.has_unconfirmed_write:
         return
-    # After a refusal, dnslb tries one address at a time, so the others may still get their turn.
-    refused_ips = refused_ips_by_name.get(facts.name)
-    is_refused = refused_ips is not None and facts.addresses <= refused_ips
-    if is_refused and not facts.has_unconfirmed_write:
+    # An address that has not been refused may still get its turn.
+    if facts.addresses <= failure.refused_ips_by_name.get(facts.name, facts.addresses):
         yield Condition.REFUSED
 
 
@@ -172,7 +172,7 @@ def _holds_back(change: ChangeView, address: str) -> bool:
 
 def _failed_write(facts: UpdateFacts) -> Iterator[UpdateObstacle]:
     """A write has failed. For a name that the provider refuses, `_failing` knows better."""
-    if facts.zone_failure is None or facts.name not in facts.zone_failure.refused_ips_by_name:
+    if facts.zone_failure is None or facts.name not in facts.zone_failure.refused_names:
         yield from (FailedWrite(change) for change in facts.changes if change.state == "failed")
 
 
