@@ -49,7 +49,7 @@ def test_default_equals_the_key_in_each_name_that_it_applies_to(
         ('ca = "ca.pem"', 'ca = "other.pem"', 'ca = "other.pem"'),
         ('ca = "ca.pem"', 'ca = ""', ""),
         ('ca = ""', "", ""),
-        ('path = "/health"', 'path = "/"', ""),
+        ('path = "/health"', 'path = "/"', 'path = "/"'),
         ("down-after = 10", "down-after = 0", ""),
         ("up-after = 10", "up-after = 0", "up-after = 0"),
         ('failback = "manual"', 'failback = "auto"', ""),
