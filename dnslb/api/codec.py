@@ -7,7 +7,6 @@ All times are UTC, and no clock or time zone is read.
 """
 
 import json
-import math
 import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -81,7 +80,7 @@ def time_key(text: str | None) -> float:
 
     As text, ``03:12:00Z`` would follow ``03:12:00.250Z``.
     """
-    return from_time(text) if text else -math.inf
+    return from_time(text) if text else float("-inf")
 
 
 def to_second_of_day(clock: str) -> float:

@@ -2,7 +2,7 @@
 
 import os
 import sys
-import threading
+from _thread import RLock  # Importing `threading` for this would slow down every command.
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
@@ -14,7 +14,7 @@ class TransientLine:
     """
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._length = 0
 
     def show(self, text: str) -> None:
