@@ -318,6 +318,7 @@ def _isolated_config(config: Config, directory: Path) -> Config:
         raft=raft_config,
         agents=(config.instance_id,),
         dry_run=True,
+        is_one_off=True,
         state_dir=state_dir,
         control_socket=directory / "plan.sock",
         healthd=None,

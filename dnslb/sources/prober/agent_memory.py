@@ -20,13 +20,16 @@ FILE_NAMES = (
 
 
 class AgentMemory:
-    """The memory that is stored in ``directory``, if given. Only `run` writes to it."""
+    """The memory that is stored in ``directory``, if given. Only `run` writes to it.
 
-    def __init__(self, directory: Path | None = None) -> None:
+    For ``is_one_off``, see `RefusalLedger`.
+    """
+
+    def __init__(self, directory: Path | None = None, *, is_one_off: bool = False) -> None:
         self.seen_protocols = spoken_protocols.SeenProtocolStore(directory)
         self._working = website_store.open_working_websites(directory)
         self.websites = WebsiteMemory(website_store.read_former_statuses(directory), self._working)
-        self.refusals = RefusalLedger(self._working)
+        self.refusals = RefusalLedger(self._working, is_one_off=is_one_off)
 
     async def run(self) -> None:
         """Store the changes until cancelled."""

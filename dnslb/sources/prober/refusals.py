@@ -37,9 +37,12 @@ class RefusalLedger:
     A sender calls `begin_trial`, and `end_trial` once it has the response. ``stored`` marks the
     addresses that are waiting, so that a restart or another command does not try them again. It
     has no times: the wait starts again when this ledger first sees the mark.
+
+    A process that ``is_one_off`` gets no trial, because the next one would not know of a refusal.
     """
 
-    def __init__(self, stored: StoredFlags | None = None) -> None:
+    def __init__(self, stored: StoredFlags | None = None, *, is_one_off: bool = False) -> None:
+        self._is_one_off = is_one_off
         self._stored: StoredFlags = {} if stored is None else stored
         self._refusal_times: dict[str, list[float]] = {}
         self._busy_until: dict[str, float] = {}
@@ -51,9 +54,12 @@ class RefusalLedger:
             self._set_times(address, [at for at in times if now < at + REFUSAL_GAP_S])
         return address in self._refusal_times
 
+    def allows_trials(self, address: str, now: float) -> bool:
+        return not (self._is_one_off or self.has_recent_refusal(address, now))
+
     def begin_trial(self, address: str, now: float, timeout_s: float) -> bool:
         """Return whether a trial may start. No other may until it ends or has timed out."""
-        if self.has_recent_refusal(address, now) or now < self._busy_until.get(address, -math.inf):
+        if not self.allows_trials(address, now) or now < self._busy_until.get(address, -math.inf):
             return False
         self._busy_until[address] = now + timeout_s
         return True

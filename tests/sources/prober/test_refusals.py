@@ -63,3 +63,7 @@ def test_restart_does_not_end_the_wait():
     assert restarted.has_recent_refusal(A, 659)
     assert not restarted.has_recent_refusal(A, 660)
     assert not RefusalLedger(stored).has_recent_refusal(A, 0)
+
+
+def test_one_off_process_gets_no_trial():
+    assert not RefusalLedger(is_one_off=True).begin_trial(A, 0, 10)
