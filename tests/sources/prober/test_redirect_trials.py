@@ -210,3 +210,10 @@ def test_address_that_refuses_www_gets_one_trial_in_eleven_minutes(refusal, has_
     assert len(sim.www_times) >= 2
     assert min(gaps(sim.www_times)) >= REFUSAL_GAP_S
     assert sim.votes == {UP}
+
+
+def test_refused_redirect_trial_does_not_keep_the_query_from_other_websites():
+    memory = WebsiteMemory({}, {})
+    RedirectSim(403, memory=memory).settled()
+    sim = RedirectSim(403, name_count=6, memory=memory).run(REFUSAL_GAP_S + 30)
+    assert all(sim.schedule.probes[page].query.is_admitted for page in sim.pages)
