@@ -37,7 +37,9 @@ class UpdateFacts(NamedTuple):
 
     name: str
     addresses: AbstractSet[str] = frozenset()
-    """The addresses to withdraw or add. A refusal or a held change must affect all of them."""
+    """The addresses that a held change must hold back, all of them; empty if any change counts."""
+    next_addresses: AbstractSet[str] = frozenset()
+    """The addresses that the provider must have refused; empty if any refusal counts."""
     frozen: str | None = None
     """Why the load balancer is frozen."""
     pause: Pause | None = None
@@ -151,7 +153,7 @@ def _failing(facts: UpdateFacts) -> Iterator[UpdateObstacle]:
     if facts.name not in failure.refused_names or facts.has_unconfirmed_write:
         return
     # An address that has not been refused may still get its turn.
-    if facts.addresses <= failure.refused_ips_by_name.get(facts.name, facts.addresses):
+    if facts.next_addresses <= failure.refused_ips_by_name.get(facts.name, facts.next_addresses):
         yield Condition.REFUSED
 
 

@@ -61,14 +61,14 @@ def test_most_fundamental_obstacle_comes_first():
 )
 def test_refusal_counts_only_for_its_own_name_and_addresses(refused_name, addresses, expected):
     failure = ZoneFailure((refused_name,), {refused_name: {A}})
-    assert obstacles(zone_failure=failure, addresses=addresses) == expected
+    assert obstacles(zone_failure=failure, next_addresses=addresses) == expected
 
 
 def test_failed_write_of_a_refused_name_does_not_block_its_other_addresses():
     failed = change("failed", (A, B, C), (B, C))
-    assert obstacles(changes=[failed], addresses={B}) == [FailedWrite(failed)]
+    assert obstacles(changes=[failed], next_addresses={B}) == [FailedWrite(failed)]
     failure = ZoneFailure((NAME,), {NAME: {A}})
-    assert obstacles(changes=[failed], addresses={B}, zone_failure=failure) == []
+    assert obstacles(changes=[failed], next_addresses={B}, zone_failure=failure) == []
 
 
 @pytest.mark.parametrize(

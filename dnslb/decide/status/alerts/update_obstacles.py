@@ -31,7 +31,8 @@ class UpdateObstacles:
         provider = self.settings.provider_of(view.zone).name
         facts = UpdateFacts(
             view.name,
-            addresses,
+            addresses=addresses,
+            next_addresses=addresses,
             pause=find_pause(self.pauses, view.zone, view.name, provider),
             has_store_error=self.has_store_error,
             zone_failure=self.failures_by_zone.get(view.zone),
