@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
+from dnslb.api.alert_entry import Severity
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import SECRET, ValueReader
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.table_keys import RECEIVER_KEYS, read_keys
 from dnslb.errors import LocalError
-from dnslb.model.views.status import Severity
 from dnslb.net.messaging.services import PAGERDUTY, service_name
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 lazy from dnslb.net.messaging.client import validate_urls
