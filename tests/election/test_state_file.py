@@ -77,7 +77,7 @@ def test_changed_discovery_results_are_verified_before_they_are_stored() -> None
 @pytest.mark.parametrize(
     "state",
     [
-        pytest.param(State(pauses={"": Pause("", "r", "kim", 1.0, math.inf)}), id="infinity"),
+        pytest.param(State(pauses={"": Pause("", "r", "kim", math.inf, None)}), id="infinity"),
         pytest.param(State(hold_reasons={"1": HoldReason(["192.0.2.1"])}), id="list for a tuple"),
         pytest.param(State(hold_reasons={1: HoldReason()}), id="key that is no string"),
         pytest.param(State(address_owners={"192.0.2.1": AddressOwner(None)}), id="wrong type"),
