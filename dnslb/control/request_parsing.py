@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from dnslb.api import codec
 from dnslb.api.codec import Malformed
+from dnslb.api.messages import START_GRACE_S
 from dnslb.api.text import without_joiners
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import redact_selector
@@ -25,13 +26,15 @@ SUBJECTS_MAX = 100
 PREVIEW_LISTS_MAX = 50
 PREVIEWABLE_KINDS = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
 """The command kinds that can be previewed."""
+SCHEDULABLE_KINDS = ("drain", "clear", "maintenance")
+"""The command kinds that take ``starts_at``."""
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
 _AGE_S_MAX = 1e9
 _COMMAND_ID_PATTERN = re.compile(r"[0-9A-Za-z-]{0,64}")
 _KEYS = frozenset(
     (
-        *("kind", "subjects", "reason", "lb", "expires_at", "for_seconds"),
+        *("kind", "subjects", "reason", "lb", "starts_at", "expires_at", "for_seconds"),
         *("insist", "delete", "timeout", "wait", "keep_others"),
     )
 )
@@ -108,13 +111,15 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
     # A drain always has a reason, except in a preview.
     is_for_one_job = kind == "drain" or (kind == "clear" and bool(reason))
     keeps_by_default = is_for_one_job and fields.get("keep_others") is None
+    starts_wall = _parse_start(fields)
     command = Command(
         kind=kind,
         subjects=tuple(map(redact_selector, subjects)),
         by=issuer,
         reason=reason,
         lb=_parse_text_field(fields, "lb") or None,
-        expires_wall=_parse_expiry(fields, wall_s),
+        starts_wall=starts_wall,
+        expires_wall=_parse_expiry(fields, max(wall_s, starts_wall or wall_s)),
         is_confirmed=_bool(fields, "insist"),
         delete=_bool(fields, "delete"),
         wait=_bool(fields, "wait"),
@@ -128,8 +133,31 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         raise Malformed("keep_others: requires a reason, which identifies your own overrides")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
+    _check_window(command, wall_s)
     timeout_s = _parse_seconds_field(fields, "timeout")
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
+
+
+def _parse_start(fields: Mapping[str, object]) -> float | None:
+    start_text = _parse_text_field(fields, "starts_at")
+    return codec.from_time(start_text) if start_text else None
+
+
+def _check_window(command: Command, wall_s: float) -> None:
+    """Raise `Malformed` if the command's start does not fit its kind, its end or the clock."""
+    if command.starts_wall is None:
+        return
+    if command.kind not in SCHEDULABLE_KINDS:
+        raise Malformed(f"starts_at: {command.kind} cannot be scheduled")
+    if command.wait:
+        raise Malformed("starts_at and wait are mutually exclusive")
+    if command.expires_wall is None:
+        return  # The command cancels a window, which may have started at any time.
+    if command.starts_wall < wall_s - START_GRACE_S:
+        start_text, now_text = codec.to_time(command.starts_wall), codec.to_time(int(wall_s))
+        raise Malformed(f"the start time {start_text} is in the past; dnslb's clock is {now_text}")
+    if command.expires_wall <= command.starts_wall:
+        raise Malformed("expires_at: expected a time after starts_at")
 
 
 def parse_cluster_command(body: bytes, issuer: str) -> ClusterCommand:
@@ -234,12 +262,12 @@ def _parse_seconds_field(fields: Mapping[str, object], key: str) -> float | None
     return float(value)
 
 
-def _parse_expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
+def _parse_expiry(fields: Mapping[str, object], start_wall: float) -> float | None:
     """Return the wall-clock time at which the override expires, or None if it never does."""
     for_s = _parse_seconds_field(fields, "for_seconds")
     expiry_text = _parse_text_field(fields, "expires_at")
     if for_s is not None and expiry_text:
         raise Malformed("expires_at and for_seconds are mutually exclusive")
     if for_s is not None:
-        return wall_s + for_s
+        return start_wall + for_s
     return codec.from_time(expiry_text) if expiry_text else None

@@ -204,3 +204,32 @@ def test_secret_in_a_typed_url_does_not_enter_the_command() -> None:
     command, _ = parse_command_fields(kind="drain", subjects=["http://192.0.2.1/?token=hunter"])
     assert command.subjects == (Monitor("http", "192.0.2.1", 80, "/?token=hunter").url,)
     assert "hunter" not in repr(command)
+
+
+@pytest.mark.parametrize(
+    ("starts_at", "starts_wall", "expires_wall"),
+    [("1970-01-01T01:00:00Z", 3600.0, 3660.0), ("1970-01-01T00:11:40Z", 700.0, 1060.0)],
+)
+def test_duration_counts_from_the_start_or_from_now_if_that_has_just_passed(
+    starts_at: str, starts_wall: float, expires_wall: float
+) -> None:
+    command, _ = parse_command_fields(
+        kind="drain", subjects=["web1"], starts_at=starts_at, for_seconds=60
+    )
+    assert (command.starts_wall, command.expires_wall) == (starts_wall, expires_wall)
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"starts_at": "1970-01-01T00:11:39Z", "for_seconds": 60}, "is in the past"),
+        ({"starts_at": "23:00Z", "for_seconds": 60}, "not an RFC 3339 time"),
+        ({"expires_at": "1970-01-01T00:30:00Z"}, "expected a time after starts_at"),
+        ({"for_seconds": 60, "wait": True}, "starts_at and wait are mutually exclusive"),
+        ({"kind": "force-down", "for_seconds": 60}, "force-down cannot be scheduled"),
+    ],
+)
+def test_invalid_window_is_refused(fields: dict[str, object], error: str) -> None:
+    drain = {"kind": "drain", "subjects": ["web1"], "starts_at": "1970-01-01T01:00:00Z"}
+    with pytest.raises(Malformed, match=error):
+        parse_command_fields(**drain | fields)
