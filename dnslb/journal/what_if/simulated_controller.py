@@ -40,7 +40,7 @@ from dnslb.model.votes.health import Report
 _STEPS_MAX = 10_000
 _STEP_S_MIN = 0.001
 _ADOPTED_TABLES = (
-    *("overrides", "pauses", "approvals", "rejections", "deletions", "commands"),
+    *("overrides", "pauses", "windows", "approvals", "rejections", "deletions", "commands"),
     *("discovered_endpoints", "declarations", "claims", "tombstones"),
 )
 """What operators and discovery have stored, which the simulation cannot produce by itself."""

@@ -46,6 +46,7 @@ from dnslb.model.state.table_rows import (
 )
 from dnslb.model.state.tables import RowChange, Tables
 from dnslb.model.steered_facts import SteeredFacts
+from dnslb.model.windows import Window
 
 
 class State(Tables, frozen=True):
@@ -56,6 +57,8 @@ class State(Tables, frozen=True):
     """The drains and forces, one row per command; see `records_to_rows` for the keys."""
     pauses: Mapping[str, Pause] = {}
     """The pauses, by scope."""
+    windows: Mapping[str, Window] = {}
+    """The maintenance windows, scheduled drains and acknowledgements, by `Window.key`."""
     approvals: Mapping[str, Approval] = {}
     """The approved held changes, by id."""
     rejections: Mapping[str, Approval] = {}
@@ -164,6 +167,7 @@ class State(Tables, frozen=True):
             deletions=self.deletions,
             history=self.history,
             hidden_overrides=hidden,
+            windows=self.windows,
         )
 
 

@@ -24,6 +24,7 @@ from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_failures import StoredFailure, StoredLag, StoredTimer
 from dnslb.model.state.stored_state import State
 from dnslb.model.steered_facts import SteeredFacts
+from dnslb.model.windows import Window
 
 NOW = Now(1.5, 2.5, 3.25)
 ZONE = "example.org"
@@ -40,6 +41,7 @@ def make_state(version: int, *labels: str) -> State:
             "drain", address, "*", "disk", "kim", 1.0, covered=(Coverage("www", address),)
         ),
         "pauses": Pause("*", "move", "kim", version),
+        "windows": Window("maintenance", "www", "", "upgrade", "kim", 1.0, 1.0 + version),
         "approvals": Approval("id", "kim", version),
         "rejections": Approval("id", "kim", version, "www", "first-contact"),
         "deletions": Approval("www", "kim", version),

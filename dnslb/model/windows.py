@@ -1,0 +1,46 @@
+"""Periods that operators have set: maintenance, scheduled drains and acknowledgements.
+
+All three are rows of `State.windows`, and reach every member as `OperatorState.windows`. Each
+member evaluates a window by its own wall clock, so a restart, an election or a missing leader
+changes nothing, and a backward clock step prolongs the window by that step.
+
+A row can outlast its window, so readers must check `Window.is_active`. The leader removes ended
+maintenance windows and acknowledgements (`dnslb.decide.state.ended_windows`).
+"""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from dnslb.model.fingerprint import digest_of
+
+type WindowKind = Literal["maintenance", "drain", "ack"]
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A period in which something applies to one subject. The field names are stored."""
+
+    kind: WindowKind
+    subject: str
+    """A name for maintenance, a server or site for a drain, or an incident's id for an ack."""
+    scope: str
+    """The only load balancer that a drain applies to; otherwise ""."""
+    reason: str
+    by: str
+    """The operator who set the window."""
+    start_wall: float
+    end_wall: float
+
+    @property
+    def key(self) -> str:
+        """The key in `State.windows`. Only a repetition of the same window has the same key."""
+        period = (float(self.start_wall), float(self.end_wall))
+        digest = digest_of((self.scope, self.reason, self.by, *period), 8)
+        return f"{self.kind} {self.subject} {digest.hex()}"
+
+    def is_active(self, now_wall: float) -> bool:
+        """Return whether the window has started, and has not ended."""
+        return self.start_wall <= now_wall < self.end_wall
+
+    def has_ended(self, now_wall: float) -> bool:
+        return self.end_wall <= now_wall
