@@ -11,7 +11,7 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
 
     A subject is a load balancer, a ``[discover]`` table, a named server, "agents", "anchors" or
     "guard". The items of a load balancer are its addresses, its discovery sources and "options",
-    which include its labels.
+    which include `LoadBalancer.name_settings`.
     """
     digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
@@ -23,7 +23,8 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
         for source in lb.sources:
             fingerprints.setdefault(source.place, []).append(source.fingerprint())
         digests[lb.name] = {address: _digest(entries) for address, entries in fingerprints.items()}
-        digests[lb.name]["options"] = _digest((lb.policy, lb.labels) if lb.labels else lb.policy)
+        options = (lb.policy, *lb.name_settings.items()) if lb.name_settings else lb.policy
+        digests[lb.name]["options"] = _digest(options)
     for table in config.name_tables:
         digests[format_key_path(("discover", table.domain))] = {"options": _digest(table)}
     for address, server_name in config.server_by_address.items():

@@ -414,7 +414,7 @@ def _as_repeated_outages(problem: Problem, view: LoadBalancerView) -> Problem:
     return problem._replace(
         causes=tuple(frozenset({SERVER_EVIDENCE + address}) for address in addresses),
         continues=(AlertKey(Kind.ALL_DOWN, view.name),),
-        harm=problem.alert.sentence,
+        harm=problem.alert.sentence if problem.severity == "critical" else "",
         recurs_since_wall=view.repeated_outages.since_wall if view.repeated_outages else None,
     )
 

@@ -71,7 +71,7 @@ def test_renaming_classes_and_fields_changes_no_digest() -> None:
 def test_golden_configurations_use_every_released_setting() -> None:
     # A new key goes here until a release has recorded its digests. These need a private key or a
     # Cloudflare account.
-    unreleased_keys = {"client-crt", "client-key", "proxied", "labels"}
+    unreleased_keys = {"client-crt", "client-key", "proxied", "labels", "alerts"}
     config_tokens = {
         word for path in DIGESTS_DIR.glob("*.toml") for word in path.read_text().split()
     }

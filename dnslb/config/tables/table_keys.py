@@ -461,6 +461,14 @@ class NameKeys:
         "none",
         cname=Cname.APPLIES,
     )
+    alerts = LbKey(
+        "alerts",
+        choice("critical", "warning"),
+        "the highest severity of the alerts about this name's health; with `warning`, its outages "
+        "[do not page](../operations/alerting.md#names-that-must-not-page)",
+        '`"critical"`',
+        cname=Cname.APPLIES,
+    )
 
 
 # ------------------------------------------------------------------------------- other tables
@@ -674,6 +682,8 @@ def unknown_key_hint(key: str, known_keys: Collection[str], subject_hint: str = 
     The hint is the first of these that applies: the table that the key belongs in, the intended key
     in ``known_keys``, ``subject_hint``, and where the valid keys are listed.
     """
+    if key == NameKeys.alerts.key and subject_hint:  # Elsewhere, it usually means the receivers.
+        return f'{subject_hint}; the key {key} itself belongs in a table [lb."NAME"]'
     for location, table_keys in _KEYS_BY_TABLE.items():
         if key in table_keys:
             return f"; this key belongs in {location}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"

@@ -41,7 +41,7 @@ def count_errors(
 
 
 class OverloadAlerter:
-    """Keeps a critical alert of the kind `unstable` for each name whose servers are overloaded."""
+    """Keeps an alert of the kind `unstable` for each name whose servers are overloaded."""
 
     def __init__(self, alerts: Alerts, agent: str) -> None:
         self.reported_names: set[str] = set()
@@ -95,7 +95,7 @@ class OverloadAlerter:
             "when fewer than half as many checks fail"
         )
         facts = AlertFacts(name=view.name, affected_names=(view.name,))
-        self._alerts.put("critical", Kind.UNSTABLE, view.name, text, next_step, facts)
+        self._alerts.put(view.cap("critical"), Kind.UNSTABLE, view.name, text, next_step, facts)
 
 
 def _sum_counts(addresses: Iterable[str], count_by_address: Mapping[str, ErrorCount]) -> ErrorCount:

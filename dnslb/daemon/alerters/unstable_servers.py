@@ -29,7 +29,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.recurrence import RecentChecks, RepeatedFailures
-from dnslb.model.views.status import AlertFacts, ControllerStatus, LoadBalancerView
+from dnslb.model.views.status import AlertFacts, ControllerStatus, LoadBalancerView, worst_severity
 from dnslb.ports import Alerts
 
 UPDATE_INTERVAL_S = 5.0
@@ -155,8 +155,9 @@ class UnstableServerAlerter:
             affected_names=tuple(names),
             causes=tuple(AlertKey(Kind.UNSTABLE, name) for name in paged_names),
         )
+        severity = worst_severity(status.loadbalancers[name].cap("warning") for name in names)
         for address in by_address:
-            self._alerts.put("warning", Kind.UNSTABLE, address, text, next_step, facts)
+            self._alerts.put(severity, Kind.UNSTABLE, address, text, next_step, facts)
 
     def _describe_counts(self, evidence: _Evidence, settings: Settings) -> Iterator[str]:
         if evidence.error_rates:

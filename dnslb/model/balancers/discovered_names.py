@@ -49,8 +49,10 @@ class NameTable:
         fields: dict[str, object] = {"templates": template_fields, "limits": limits}
         if self.networks:
             fields["networks"] = self.networks
-        if labels := [(lb.name, lb.labels) for lb in self.templates if lb.labels]:
-            fields["labels"] = labels
+        if items := [
+            (lb.name, *item) for lb in self.templates for item in lb.name_settings.items()
+        ]:
+            fields["name_settings"] = items
         return fingerprint_fields("NameTable", fields)
 
     @cached_property

@@ -1,4 +1,4 @@
-"""The labels of load balancers and of `[discover]` tables."""
+"""The `labels` and `alerts` of load balancers and of `[discover]` tables."""
 
 import pytest
 
@@ -38,18 +38,38 @@ def test_digest_depends_on_the_labels_but_not_on_their_order(
     assert digest('a = "1", b = "2"') == digest('b = "2", a = "1"') != digest('a = "1", b = "3"')
 
 
+@pytest.mark.parametrize("toml", [LB_TOML, DISCOVER_TOML])
+def test_members_must_agree_on_alerts(loader: ConfigLoader, toml: str) -> None:
+    plain, capped = loader.load(toml), loader.load(toml + 'alerts = "warning"\n')
+    assert loader.load(toml + 'alerts = "critical"\n').digest == plain.digest != capped.digest
+    assert digest_parts(capped) != digest_parts(plain)
+
+
+def test_alerts_changes_no_digest_that_holds_a_change(loader: ConfigLoader) -> None:
+    (plain,) = loader.load(LB_TOML).loadbalancers
+    (capped,) = loader.load(LB_TOML + 'alerts = "warning"\n').loadbalancers
+    assert (plain.alerts, capped.alerts) == ("critical", "warning")
+    assert load_balancer_digests(capped) == load_balancer_digests(plain)
+
+
+@pytest.mark.parametrize("value", ['"info"', '"none"', "false"])
+def test_alerts_cannot_be_turned_off(loader: ConfigLoader, value: str) -> None:
+    (problem,) = loader.problems(f"{LB_TOML}alerts = {value}\n")
+    assert "expected critical or warning" in problem
+
+
 def test_name_with_a_configuration_error_keeps_its_labels(loader: ConfigLoader) -> None:
     assert loader.problems(f"{LB_TOML}{LABELS_TOML}ttl = 0\n")
     config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
     assert [(bool(lb.fault), lb.labels) for lb in config.loadbalancers] == [(True, LABELS)]
 
 
-def test_declared_names_get_the_labels_of_their_table(loader: ConfigLoader) -> None:
-    (table,) = loader.load(DISCOVER_TOML + LABELS_TOML).name_tables
+def test_declared_names_get_the_labels_and_alerts_of_their_table(loader: ConfigLoader) -> None:
+    (table,) = loader.load(f'{DISCOVER_TOML}{LABELS_TOML}alerts = "warning"\n').name_tables
     targets = (Target("192.0.2.1", 80),)
     declaration = Declaration(source_id(table.sources[0]), "", "", "", targets)
     (lb,) = expand_name("shop.apps.example", table.templates, [declaration])
-    assert lb.labels == LABELS
+    assert (lb.labels, lb.alerts) == (LABELS, "warning")
 
 
 @pytest.mark.parametrize("toml", [LB_TOML, DISCOVER_TOML])

@@ -572,7 +572,7 @@ BOUNDARY_DURATIONS_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, BOUNDARY_INTEG
         if option.owner
         not in (RequestKeys, AutoCheckKeys, ClientCertificateKeys, ProxyProtocolKeys)
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "role", "site")
-        and key not in ("proxied", "labels")
+        and key not in ("proxied", "labels", "alerts")
     ),
 )
 def test_option_bounds_match_those_of_the_model(key: str) -> None:
