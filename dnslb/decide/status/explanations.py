@@ -13,6 +13,7 @@ from dnslb.model.dns.records import ServerLag, serial_distance
 from dnslb.model.explanation import Explanation, HealthCount
 from dnslb.model.operator_commands import OVERRIDE_PARTICIPLES, Cordon, Override, Pause
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.windows import Window
 
 _REASON_LENGTH_MAX = 100
 RCODE_KEY_REFUSED = "KEY REFUSED"
@@ -81,6 +82,13 @@ def _format_reason_suffix(override: Override, reason: str) -> str:
 def describe_pause(pause: Pause) -> str:
     """Describe a pause, e.g. ``paused by kim (reason "audit")``."""
     return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
+
+
+def describe_maintenance_edge(names: Sequence[str], window: Window, *, is_start: bool) -> str:
+    """Describe the scheduled start or the expiry of the maintenance of ``names``."""
+    event = f"started, and lasts until {format_time(window.end_wall)}" if is_start else "ended"
+    origin = f'set by {window.by}, reason "{window.reason}"'
+    return f"maintenance of {join_limited(names)} {event} ({origin})"
 
 
 def with_current_health(

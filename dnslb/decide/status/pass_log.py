@@ -7,8 +7,10 @@ from itertools import islice
 from dnslb.api.legacy_text import change_event
 from dnslb.api.text import join_limited, plural
 from dnslb.decide.events_and_actions import Action, Log
+from dnslb.decide.state.maintenance_schedule import MaintenanceChanges
 from dnslb.decide.state.store_client import CommandResult
 from dnslb.decide.status.detection_text import describe_check
+from dnslb.decide.status.explanations import describe_maintenance_edge
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoCheck
@@ -16,6 +18,7 @@ from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease
+from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import State
@@ -104,6 +107,15 @@ class PassLog:
     def on_commit_failed(self, error: str, now: Now) -> None:
         self.increment("commit_failures")
         self.log("state-store", f"cannot save state: {error}", now)
+
+    def on_maintenance_changed(self, changes: MaintenanceChanges, now: Now) -> None:
+        """Log the windows that have started or ended by themselves, those of one command once."""
+        for windows, is_start in ((changes.started, True), (changes.expired, False)):
+            for group in group_by(windows, lambda w: (w.reason, w.by, w.end_wall)).values():
+                names = [window.subject for window in group]
+                text = describe_maintenance_edge(names, group[0], is_start=is_start)
+                subject = {"lb": names[0]} if len(names) == 1 else {"names": names}
+                self.log("maintenance", text, now, **subject)
 
     def on_checks_detected(self, checks: Iterable[tuple[str, AutoCheck, str]], now: Now) -> None:
         for name, check, path in islice(checks, _DETECTIONS_LOGGED_MAX):
