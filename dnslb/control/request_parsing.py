@@ -14,7 +14,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import redact_selector
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.election.cluster import ClusterCommand
-from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
+from dnslb.model.operator_commands import COMMAND_KINDS, FORCE_KINDS, Command, CommandKind
 
 TEXT_LENGTH_MAX = 1000
 APPLY_LOG_ARG_LENGTH_MAX = 64 * 1024
@@ -112,6 +112,7 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
     is_for_one_job = kind == "drain" or (kind == "clear" and bool(reason))
     keeps_by_default = is_for_one_job and fields.get("keep_others") is None
     starts_wall = _parse_start(fields)
+    asks_to_keep = _bool(fields, "keep_others")
     command = Command(
         kind=kind,
         subjects=tuple(map(redact_selector, subjects)),
@@ -124,12 +125,12 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         delete=_bool(fields, "delete"),
         wait=_bool(fields, "wait"),
         for_s=_parse_seconds_field(fields, "for_seconds"),
-        keep_others=keeps_by_default or _bool(fields, "keep_others"),
+        keep_others=keeps_by_default or asks_to_keep or kind in FORCE_KINDS,
         requires_match=keeps_by_default and kind == "clear",
     )
-    if command.keep_others and kind not in ("drain", "clear"):
-        raise Malformed("keep_others: only drain and clear can keep other overrides")
-    if command.keep_others and not (reason or keeps_by_default):
+    if asks_to_keep and kind not in ("drain", "clear"):
+        raise Malformed("keep_others: only drain and clear take this key")
+    if asks_to_keep and not reason:
         raise Malformed("keep_others: requires a reason, which identifies your own overrides")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")

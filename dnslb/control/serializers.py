@@ -353,6 +353,8 @@ def override_message(override: Override | None) -> messages.EndpointOverride | N
         message["created_at"] = to_time(override.created_wall)
     if override.has_lost_check:
         message["subject"] = override.endpoint
+    if override.is_over_drain:
+        message["over_drain"] = True
     return message
 
 
@@ -419,6 +421,8 @@ def override_list_entry(override: Override, status: ControllerStatus) -> message
     }
     if override.match == "nothing":
         entry["unmatched"] = True
+    if status.operator.is_suspended(override):
+        entry["suspended"] = True
     if server_name := status.server_by_address.get(override.target):
         entry["server_name"] = server_name
         entry["address"] = override.target

@@ -8,7 +8,7 @@ from dnslb.api.server_names import (
 )
 from dnslbctl.state.folding import fold_names
 from dnslbctl.state.server_overrides import overrides_by_server
-from dnslbctl.text.display_terms import override_target, unmatched_note
+from dnslbctl.text.display_terms import no_effect_note, override_target
 from dnslbctl.text.output import Terminal, format_expiry, table
 lazy from dnslb.api import messages
 
@@ -39,7 +39,7 @@ def overrides_page(
     rows = [
         _Row(
             type=override["kind"],
-            target=override_target(override) + unmatched_note(override),
+            target=override_target(override) + no_effect_note(override),
             name=override["lb"] or "",
             by=override["by"],
             expiry=format_expiry(override["expires_at"], now),

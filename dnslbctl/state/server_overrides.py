@@ -3,7 +3,7 @@
 from collections.abc import Hashable, Mapping, Sequence
 
 from dnslb.api.server_names import server_list
-from dnslbctl.text.display_terms import override_target
+from dnslbctl.text.display_terms import no_effect_note, override_target
 from dnslbctl.text.output import count
 lazy from dnslb.api import messages
 
@@ -21,7 +21,7 @@ def overrides_by_server(
     for entry in entries:
         command = entry["kind"], entry["by"], entry["reason"], entry["created_at"]
         server = entry.get("server_name") or override_target(entry)
-        key = server, command, entry["expires_at"], entry.get("unmatched"), entry["lb"] is None
+        key = server, command, entry["expires_at"], no_effect_note(entry), entry["lb"] is None
         groups.setdefault(key, []).append(entry)
     return [_merge(group, server_by_address) for group in groups.values()]
 

@@ -8,7 +8,7 @@ that found nothing to change. An arriving command is compared with that list:
 - If it would reverse what a later command asked for, it is refused as superseded.
 - If a later command asked for the same, that one's reason and expiry stay.
 - If a leader change leaves the order open, it is refused if it could put an address back into DNS.
-- With ``--keep-others``, it is independent of the drains and force-downs that it keeps.
+- A drain or clear is independent of the drains and force-downs that it keeps (``--keep-others``).
 """
 
 from collections.abc import Iterator
@@ -31,6 +31,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
+    FORCE_KINDS,
     Command,
     CommandRecord,
     OperatorState,
@@ -162,7 +163,11 @@ def _override_effects(
 ) -> Iterator[_Effect]:
     if edit.record:
         for override in edit.record.overrides():
-            previous = next((o for o in state.stack_of(override.key) if not command.keeps(o)), None)
+            stack = state.stack_of(override.key)
+            # A force outranks the drains that it keeps, so they are not independent of it.
+            if command.kind not in FORCE_KINDS:
+                stack = [o for o in stack if not command.keeps(o)]
+            previous = next(iter(stack), None)
             is_change = previous is None or previous.kind != override.kind
             yield _Effect(override.endpoint, is_change, override.lb)
     for lb, subject in edit.ended_keys:
@@ -178,7 +183,7 @@ def _conflicts(
     """Return whether the order of ``record`` and ``command`` may matter for this entry."""
     if not _covers(record, command, effect, context):
         return False
-    if not command.keep_others:
+    if not command.keep_others or command.kind in FORCE_KINDS:
         return True
     if record.kind in _KEPT_KINDS:
         return _may_have_set_own_drain(record, command, effect, context)

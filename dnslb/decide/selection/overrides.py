@@ -52,6 +52,8 @@ def find_override(
 def _outranks(orphan: Override, override: Override) -> bool:
     """Return whether a drain or force-down whose check is gone outranks ``override``."""
     if override.kind == "force-up":
+        if orphan.yields_to_force_up:
+            return False
         # A migrated state may still have a drain that a force-up of the new check has followed.
         # Such a drain is stale, and therefore "returned".
         return orphan.match != "returned" or orphan.created_wall > override.created_wall

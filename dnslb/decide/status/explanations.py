@@ -46,7 +46,11 @@ def describe_override(override: Override) -> str:
 def format_clear_command(override: Override, settings: Settings) -> str:
     """Return the command line that clears exactly this override."""
     lb_option = f" --lb {settings.unambiguous_name(override.lb)}" if override.lb else ""
-    return f"dnslbctl{lb_option} clear {shlex.quote(override.endpoint)}"
+    command = f"dnslbctl{lb_option} clear {shlex.quote(override.endpoint)}"
+    # Without a reason, the command would end a drain together with the force above it.
+    if override.is_over_drain or override.yields_to_force_up:
+        command += f" --reason {shlex.quote(override.reason)}"
+    return command
 
 
 def describe_released_name(name: str) -> str:

@@ -41,9 +41,12 @@ class ClearOverrideForm(PreviewedForm):
     """The form that clears the override on an endpoint or site."""
 
     scope: EndpointScope = NO_SCOPE
+    reason: str = ""
+    """The reason of the only override to end; "" to end all."""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
-        return (self.scope.command("clear", values),)
+        command = self.scope.command("clear", values)
+        return ({**command, "reason": self.reason} if self.reason else command,)
 
 
 def build_clear_form(
@@ -54,7 +57,11 @@ def build_clear_form(
     else:
         scope = endpoint_scope(key, model)._replace(subject=override.get("subject", key[1]))
     target_lines = (*_describe_override(key, override, model), *scope.lines())
-    return ClearOverrideForm("Clear", target_lines, scope.fields(), "Clear", scope=scope)
+    # The form shows only the force, so it must not end the drain beneath it.
+    reason = override["reason"] if override.get("over_drain") else ""
+    return ClearOverrideForm(
+        "Clear", target_lines, scope.fields(), "Clear", scope=scope, reason=reason
+    )
 
 
 def _describe_override(

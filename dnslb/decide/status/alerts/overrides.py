@@ -86,7 +86,12 @@ def override_alerts(
 ) -> list[StatusAlert]:
     """Return alerts for the overrides that expire soon or may be forgotten."""
     alerts = []
-    due = (override for override in operator_state.all_overrides if _needs_warning(override, now))
+    # A suspended drain keeps nothing out of DNS, and extending it would overrule the force-up.
+    due = (
+        override
+        for override in operator_state.all_overrides
+        if _needs_warning(override, now) and not operator_state.is_suspended(override)
+    )
     for subject, override in dict.fromkeys(_by_server_name(due, settings)):
         scope_label = f" in {override.lb}" if override.lb else ""
         display_name = settings.display_name(override.lb, override.endpoint)
