@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import FLAGS_BY_TOML_KEY, TABLES
+from dnslb.config.syntax.includes import INCLUDE_KEY
 from dnslb.config.tables.table_keys import DEFAULT_KEYS
 from tests.deploy.manual import page_anchors
 from tests.repository import ROOT
@@ -58,7 +59,7 @@ def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
 def test_examples_have_keys_that_exist(document: Path) -> None:
     for example in re.findall(r"(?ms)^ *```toml\n(.*?)^ *```$", document.read_text()):
         keys = tomllib.loads(example).keys()
-        assert keys - {*FLAGS_BY_TOML_KEY, *TABLES, *DEFAULT_KEYS} == set()
+        assert keys - {*FLAGS_BY_TOML_KEY, *TABLES, *DEFAULT_KEYS, INCLUDE_KEY} == set()
 
 
 def is_existing_test(name: str) -> bool:

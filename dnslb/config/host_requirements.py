@@ -5,7 +5,6 @@ import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -15,6 +14,7 @@ from dnslb.config.syntax.errors import read_error_text
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.net.system.file_io_timeouts import call_with_timeout
+from dnslb.net.system.file_patterns import expand_pattern, is_pattern
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 
 type Purpose = Literal[
@@ -36,7 +36,7 @@ _WRAPPER_ARGUMENT_PATTERN = re.compile(r"-|\w+=|[\d.]+[smhd]?$")
 class Requirement(NamedTuple):
     """Something that must exist on every host that runs a configuration."""
 
-    kind: Literal["program", "file", "directory", "Python package"]
+    kind: Literal["program", "file", "files", "directory", "Python package"]
     name: str
     purpose: Purpose
 
@@ -58,10 +58,16 @@ class Requirement(NamedTuple):
             is_installed = importlib.util.find_spec(self.name) is not None
             return None if is_installed else f"{self._description} is not installed"
         try:
-            os.close(call_with_timeout(partial(os.open, self.name, os.O_RDONLY | os.O_NONBLOCK)))
+            return call_with_timeout(self._open_files)
         except OSError as error:
-            return read_error_text(self.name, error.strerror)
-        return None
+            return read_error_text(error.filename or self.name, error.strerror)
+
+    def _open_files(self) -> str | None:
+        """Return the reason if there is no file to open. Blocks, and may raise `OSError`."""
+        paths = expand_pattern(self.name) if self.kind == "files" else [self.name]
+        for path in paths:
+            os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+        return None if paths else f"{self.name} matches no file"
 
 
 def host_requirements(config: Config, own_dir: Path = Path("/etc/dnslb")) -> list[Requirement]:
@@ -149,4 +155,5 @@ def _discovery_requirements(config: Config) -> Iterator[Requirement]:
                 yield Requirement("Python package", "kubernetes", "discover endpoints")
                 path = parse_url(source).kubeconfig
             if path.startswith("/"):
-                yield Requirement("file", path, "discover endpoints")
+                has_many = path == source and is_pattern(path)
+                yield Requirement("files" if has_many else "file", path, "discover endpoints")

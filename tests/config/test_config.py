@@ -592,7 +592,10 @@ class TestFile:
         self, loader: ConfigLoader
     ) -> None:
         assert loader.problems('cfg = "x"\ninstance-id = "y"\nagent = ["z"]') == [
-            "dnslb.toml:1: cfg: a configuration file cannot include another file",
+            (
+                "dnslb.toml:1: cfg: unknown key; to read more files, write include = "
+                '["conf.d/*.toml"] above the first table'
+            ),
             "dnslb.toml:2: instance-id: unknown key; did you mean instance-identifier?",
             "dnslb.toml:3: agent: unknown key; did you mean agents?",
         ]

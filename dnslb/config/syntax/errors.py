@@ -100,12 +100,12 @@ class ProblemCollector:
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """All errors: first those of flags and variables, then those of the file by line."""
-        return tuple(sorted(self._errors, key=_line_number))
+        """All errors: first those of flags and variables, then those of each file by line."""
+        return tuple(sorted(self._errors, key=_file_and_line))
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        messages = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
+        messages = [str(problem) for problem in sorted(self._warnings, key=_file_and_line)]
         for topic, similar in self._warnings_by_topic.items():
             if (omitted_count := len(similar) - _WARNINGS_PER_TOPIC_MAX) > 0:
                 messages.append(describe_omitted_warnings(omitted_count, topic))
@@ -120,7 +120,7 @@ class ProblemCollector:
     def warnings_after(self, skip_count: int) -> tuple[Problem, ...]:
         """Return the warnings recorded after the first ``skip_count``, ordered by line."""
         new_warnings = list(self._warnings)[skip_count:]
-        return tuple(sorted(new_warnings, key=_line_number))
+        return tuple(sorted(new_warnings, key=_file_and_line))
 
     def pop_errors_after(self, keep_count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``keep_count``.
@@ -162,9 +162,9 @@ def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
         )
 
 
-def _line_number(problem: Problem) -> int:
+def _file_and_line(problem: Problem) -> tuple[str, int]:
     match = _LINE_NUMBER_RE.search(problem.place)
-    return int(match[1]) if match else 0
+    return (problem.place[: match.start()], int(match[1])) if match else ("", 0)
 
 
 def read_error_text(file_label: object, cause: object) -> str:

@@ -595,7 +595,7 @@ class ValueReader:
         elif (
             isinstance(self._origin, FromFile)
             and not text.startswith("env:")
-            and is_world_readable(Path(self._origin.document.name))
+            and is_world_readable(Path(self._origin.file_name))
         ):
             self._problems.warn_once(
                 self._origin.where(),

@@ -2,8 +2,8 @@
 
 import re
 import tomllib
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import cached_property
 
 from dnslb.config.syntax.errors import KeyPath, format_key_path
@@ -22,21 +22,36 @@ _WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 
-def read_document(path: str) -> TomlDocument | Problem:
+@dataclass(slots=True)
+class SizeBudget:
+    """How much of the size limits a configuration's files have used together."""
+
+    file_count: int = 0
+    byte_count: int = 0
+    container_count: int = 0
+
+    @property
+    def is_exceeded(self) -> bool:
+        return self.byte_count > FILE_BYTES_MAX or self.container_count > CONTAINERS_MAX
+
+
+def read_document(path: str, budget: SizeBudget | None = None) -> TomlDocument | Problem:
     """Read and parse a TOML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
     if isinstance(text := read_text_file(path, name, FILE_BYTES_MAX), Problem):
         return text
-    document = parse_document(name, text)
+    document = parse_document(name, text, budget)
     if isinstance(document, Problem) and path.endswith((".yaml", ".yml")):
         hint = f"to convert a YAML file of the Go program, run: dnslb config convert {name}"
         return Problem(document.place, f"{document.sentence}; {hint}")
     return document
 
 
-def parse_document(name: str, text: str) -> TomlDocument | Problem:
+def parse_document(
+    name: str, text: str, budget: SizeBudget | None = None
+) -> TomlDocument | Problem:
     """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
-    if problem := _size_problem(name, text):
+    if problem := _size_problem(name, text, budget or SizeBudget()):
         return problem
     try:
         return TomlDocument(name, text, tomllib.loads(text))
@@ -61,16 +76,22 @@ def _syntax_problem(name: str, error: tomllib.TOMLDecodeError) -> Problem:
     return Problem(f"{name}:{error.lineno}", f"invalid TOML: {reason}{column_text}{hint}")
 
 
-def _size_problem(name: str, text: str) -> Problem | None:
-    """Return an error if `tomllib` would need too much time or memory for ``text``."""
+def _size_problem(name: str, text: str, budget: SizeBudget) -> Problem | None:
+    """Add ``text`` to ``budget``; return an error if parsing needs too much time or memory."""
+    subject = "with this file, the configuration " if budget.file_count else ""
+    budget.file_count += 1
+    budget.byte_count += len(text.encode(errors="replace"))
+    if budget.byte_count > FILE_BYTES_MAX:
+        return Problem(name, f"{subject}is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     structure = _STRING_OR_COMMENT_RE.sub(lambda m: "\n" * m[0].count("\n"), _mask_escapes(text))
     if match := _OVERLONG_KEY_RE.search(structure):
         line_number = structure.count("\n", 0, match.start()) + 1
         message = f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
         return Problem(f"{name}:{line_number}", message)
-    if sum(map(structure.count, "[{.")) > CONTAINERS_MAX:
+    budget.container_count += sum(map(structure.count, "[{."))
+    if budget.container_count > CONTAINERS_MAX:
         message = f"has more than {CONTAINERS_MAX} tables and lists (a dot in a key opens a table)"
-        return Problem(name, message)
+        return Problem(name, subject + message)
     return None
 
 
@@ -105,29 +126,40 @@ def _syntax_hint(line: str, col: int, reason: str) -> str:
 
 @dataclass(frozen=True)
 class TomlDocument:
-    """A parsed TOML file with its name and source text."""
+    """A parsed TOML file with its name and source text, or a main file merged with others."""
 
     name: str
     text: str
     values: dict[str, object]
+    file_by_key: Mapping[KeyPath, TomlDocument] = field(default=frozendict(), repr=False)
+    """In a merged document, the file of each top-level key, and of each key directly below one."""
 
     @cached_property
     def _line_by_key(self) -> dict[KeyPath, int]:
         return locate_keys(self.text)
 
+    def file_of(self, path: KeyPath) -> TomlDocument:
+        """Return the file that has a key, or else its nearest parent."""
+        return self.file_by_key.get(path[:2]) or self.file_by_key.get(path[:1]) or self
+
     def where(self, path: KeyPath) -> str:
         """Return the location of a key, such as ``dnslb.toml:12: port``."""
-        if line_number := self.line_of(path):
-            return f"{self.name}:{line_number}: {format_key_path(path)}"
-        return f"{self.name}: {format_key_path(path)}"
+        return f"{self.position_of(path)}: {format_key_path(path)}"
+
+    def position_of(self, path: KeyPath) -> str:
+        """Return the file and line of a key, such as ``dnslb.toml:12``."""
+        name = self.file_of(path).name
+        line_number = self.line_of(path)
+        return f"{name}:{line_number}" if line_number else name
 
     def line_of(self, path: KeyPath) -> int:
         """Return the line of a key or of its nearest parent; 0 if the file has neither.
 
         Line numbers are computed on first use.
         """
+        line_by_key = self.file_of(path)._line_by_key
         for length in range(len(path), 0, -1):
-            if line_number := self._line_by_key.get(path[:length]):
+            if line_number := line_by_key.get(path[:length]):
                 return line_number
         return 0
 
@@ -141,6 +173,10 @@ class FromFile:
 
     def where(self, *subpath: str | int) -> str:
         return self.document.where((*self.path, *subpath))
+
+    @property
+    def file_name(self) -> str:
+        return self.document.file_of(self.path).name
 
     def child(self, *path: str | int) -> FromFile:
         return FromFile(self.document, (*self.path, *path))

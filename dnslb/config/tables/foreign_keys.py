@@ -22,7 +22,7 @@ from dnslb.model.typo_hints import steering_hint
 type _Words = frozenset[str]
 
 METRICS_PORT_NOTE = "For the port of dnslb's own metrics, move this key above the first table"
-NO_INCLUDE_TEXT = "a configuration file cannot include another file"
+INCLUDE_ADVICE = 'to read more files, write include = ["conf.d/*.toml"] above the first table'
 ABSENT_TEXT_SETTING = r"body = 'regex:\A(?!(?s:.*)TEXT)'"
 ALERTS_ADVICE = (
     "to send alerts, list the receivers in [notify], such as "
@@ -230,7 +230,7 @@ _OTHER_KEYS_BY_ADVICE = {
         "enabled",
         "maintenance",
     ),
-    f"{NO_INCLUDE_TEXT}; put all tables in one file, which a script can assemble": (
+    INCLUDE_ADVICE: (
         "conf-dir",
         "config-dir",
         "import",

@@ -281,8 +281,12 @@ class ServerExpander:
         """Return the one error for all lines of the file that use an unknown name."""
         if name not in self._errors_by_unknown_name:
             paths = self._paths_by_name[name]
-            lines = [str(line) for line in sorted(set(map(document.line_of, paths)))]
+            uses = sorted({(document.file_of(path).name, document.line_of(path)) for path in paths})
+            lines = [str(line) for _, line in uses]
             note = f" (used on lines {join_limited(lines, _LINES_SHOWN_MAX)})" if lines[1:] else ""
+            if len({file for file, _ in uses}) > 1:
+                positions = [f"{file}:{line}" for file, line in uses]
+                note = f" (used in {join_limited(positions, _LINES_SHOWN_MAX)})"
             message = self._describe_unknown_name(name, note)
             self._errors_by_unknown_name[name] = Problem(document.where(paths[0]), message)
         return self._errors_by_unknown_name[name]

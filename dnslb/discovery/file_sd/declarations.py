@@ -10,6 +10,7 @@ import msgspec
 from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
 from dnslb.discovery.file_sd.labels import TargetGroupReader, TargetWarning, WarnCallback
 from dnslb.discovery.file_sd.targets import (
+    FileText,
     find_json_syntax_error,
     group_nodes,
     group_targets,
@@ -36,7 +37,7 @@ class _Group(NamedTuple):
 
 
 class DeclarationParser:
-    """Parses the versions of one file. In JSON, only the groups that have changed are parsed."""
+    """Parses the versions of one source. In JSON, only the groups that have changed are parsed."""
 
     def __init__(self) -> None:
         # The flawless groups of the last version, by their text.
@@ -44,36 +45,39 @@ class DeclarationParser:
         # Each name of the last version, with its groups and what they declare.
         self._entries_by_name: dict[str, tuple[list[_Group], DeclaringObject]] = {}
 
-    def parse(self, path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
-        """Return what a file declares about each name. Raises `InvalidValue`, naming the file.
+    def parse(
+        self, source: str, files: Sequence[FileText], warn: WarnCallback
+    ) -> tuple[DeclaringObject, ...]:
+        """Return what a source declares about each name. Raises `InvalidValue`, naming the file.
 
         An error in a group makes only that group's name invalid. A .json file must be strict JSON,
         because truncated YAML may be valid.
         """
-        spans = _json_item_spans(content) if path.endswith(".json") else []
-        if not spans and (problem := find_json_syntax_error(path, content)):
-            raise InvalidValue(str(problem))
-        texts = [content[start:end] for start, end in spans]
-        known_groups = [self._groups_by_text.get(text) for text in texts]
         deadline = ParseDeadline()
-        file = parse_document(path, _without(content, spans, known_groups), deadline)
-        if sum(group.node_count for group in known_groups if group) > (
-            NODES_MAX - file.root.subtree_size
-        ):
-            raise InvalidValue(f"{path}: contains more than {NODES_MAX} values")
-        nodes = iter(group_nodes(file))
         groups: list[_Group] = []
         flawless_groups: dict[str, _Group] = {}
-        for index, group in enumerate(known_groups or [None] * len(group_nodes(file))):
-            warnings: list[TargetWarning] = []
-            groups.append(group or _read_group(file, next(nodes), warnings.append, deadline))
-            for warning in warnings:
-                warn(warning)
-            # A message has a line number, which the next version may change.
-            if texts and not (warnings or groups[-1].error):
-                flawless_groups[texts[index]] = groups[-1]
+        node_count = 0
+        for path, content in files:
+            spans = _json_item_spans(content) if path.endswith(".json") else []
+            if not spans and (problem := find_json_syntax_error(path, content)):
+                raise InvalidValue(str(problem))
+            texts = [content[start:end] for start, end in spans]
+            known_groups = [self._groups_by_text.get(text) for text in texts]
+            file = parse_document(path, _without(content, spans, known_groups), deadline)
+            node_count += file.root.subtree_size + sum(g.node_count for g in known_groups if g)
+            if node_count > NODES_MAX:
+                raise InvalidValue(f"{source}: contains more than {NODES_MAX} values")
+            nodes = iter(group_nodes(file))
+            for index, group in enumerate(known_groups or [None] * len(group_nodes(file))):
+                warnings: list[TargetWarning] = []
+                groups.append(group or _read_group(file, next(nodes), warnings.append, deadline))
+                for warning in warnings:
+                    warn(warning)
+                # A message has a line number, which the next version may change.
+                if texts and not (warnings or groups[-1].error):
+                    flawless_groups[texts[index]] = groups[-1]
         self._groups_by_text = flawless_groups
-        return self._declarations(path, groups)
+        return self._declarations(source, groups)
 
     def _declarations(self, path: str, groups: Sequence[_Group]) -> tuple[DeclaringObject, ...]:
         """Merge the groups of each name. An unchanged name keeps its object."""

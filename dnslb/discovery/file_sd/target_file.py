@@ -1,6 +1,6 @@
-"""Follows a targets file that another program writes."""
+"""Follows a targets file that another program writes, or all files that match a pattern."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -16,7 +16,7 @@ from dnslb.net.system.file_io_timeouts import BackgroundCall
 lazy from dnslb.discovery.file_sd import declarations, targets
 lazy from dnslb.discovery.file_sd.declarations import DeclarationParser
 lazy from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
-lazy from dnslb.discovery.file_sd.targets import FileContent
+lazy from dnslb.discovery.file_sd.targets import FileText, SourceContent
 
 UNUSED_S_MAX = 10.0
 """How long the latest version of a discovery source may be unused before a warning is raised."""
@@ -34,30 +34,34 @@ _CHANGING_FILE_ADVICE = (
 )
 
 
-def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
-    return targets.parse_endpoints(path, text, warn)
+def parse_endpoints(
+    source: str, files: Sequence[FileText], warn: WarnCallback
+) -> tuple[ListedTarget, ...]:
+    return targets.parse_endpoints(source, files, warn)
 
 
 class NameParser:
-    """Parses the versions of one file that declares names."""
+    """Parses the versions of one source that declares names."""
 
     def __init__(self) -> None:
         self._parser: DeclarationParser | None = None
 
-    def __call__(self, path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+    def __call__(
+        self, source: str, files: Sequence[FileText], warn: WarnCallback
+    ) -> tuple[DeclaringObject, ...]:
         self._parser = self._parser or declarations.DeclarationParser()
-        return self._parser.parse(path, text, warn)
+        return self._parser.parse(source, files, warn)
 
 
 class _Version(NamedTuple):
-    """The result of one poll: the file's text, or why it cannot be read."""
+    """The result of one poll: the source's files, or why they cannot be read."""
 
-    text: str
+    files: tuple[FileText, ...]
     read_error: str = ""
 
 
 class TargetFile[V]:
-    """A file whose entries ``parse`` returns.
+    """A file, or the files of a pattern, whose entries ``parse`` returns.
 
     A version is only used once consecutive polls have found the same content, so that a partly
     written file is not taken for the complete list. If ``parse`` rejects every truncated file
@@ -67,7 +71,7 @@ class TargetFile[V]:
     def __init__(
         self,
         path: str,
-        parse: Callable[[str, str, WarnCallback], tuple[V, ...]],
+        parse: Callable[[str, Sequence[FileText], WarnCallback], tuple[V, ...]],
         *,
         detects_truncation: bool = False,
     ) -> None:
@@ -76,7 +80,7 @@ class TargetFile[V]:
         self._detects_truncation = detects_truncation
         # Use a separate thread limit, so that a hung file system does not block other components.
         self._thread_limiter = trio.CapacityLimiter(1)
-        self._pending_read: BackgroundCall[FileContent] | None = None
+        self._pending_read: BackgroundCall[SourceContent] | None = None
         self._seen_version: _Version | None = None
         self._seen_modified_ns = 0
         # The number of consecutive polls that have found `_seen_version`.
@@ -129,11 +133,11 @@ class TargetFile[V]:
         try:
             content = targets.wait_for_content(self._path, read_call)
         except InvalidValue as error:
-            return _Version("", str(error)), 0
+            return _Version((), str(error)), 0
         finally:
             if read_call.is_done:
                 self._pending_read = None
-        return _Version(content.text), content.modified_ns
+        return _Version(content.files), content.modified_ns
 
     def _count_poll(self, version: _Version, modified_ns: int) -> bool:
         """Record what a poll has found, and return whether that version is stable."""
@@ -158,7 +162,7 @@ class TargetFile[V]:
         try:
             if version.read_error:
                 raise InvalidValue(version.read_error)
-            entries = self._parse(self._path, version.text, warnings.append)
+            entries = self._parse(self._path, version.files, warnings.append)
         except InvalidValue as error:
             if is_stable:
                 self._error = str(error)

@@ -5,6 +5,9 @@
 A target without a protocol gets a TCP check. The labels ``address``, ``priority`` and ``site`` act
 like the endpoint keys of the same name. In a source of names, ``name`` and ``namespace`` say what a
 group declares. Other labels are ignored.
+
+The files of a pattern are one source: the limits apply to all of them together, and an error in one
+makes the source unusable, so that its endpoints are not taken for removed.
 """
 
 import json
@@ -23,64 +26,114 @@ from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Targe
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.typo_hints import lookalike_hint
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
+from dnslb.net.system.file_patterns import expand_pattern
 from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, Node, ParseDeadline, YamlFile, parse_yaml
 
 _FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
 
 
-class FileContent(NamedTuple):
-    """The text of a targets file at one moment."""
+class FileText(NamedTuple):
+    """The text of one targets file."""
 
+    path: str
     text: str
+
+
+class SourceContent(NamedTuple):
+    """The files of a source, which is a path or a pattern, at one moment."""
+
+    files: tuple[FileText, ...]
     modified_ns: int
+    """When the most recently modified file was last written."""
 
 
-def read_content(path: str) -> FileContent:
-    """Read a targets file, without a timeout. Raises `InvalidValue`, naming the file."""
+def read_content(source: str) -> SourceContent:
+    """Read a source's files, without a timeout. Raises `InvalidValue`, naming the file.
+
+    A pattern without matches is an error, because the files may be missing only for a while.
+    """
+    try:
+        paths = expand_pattern(source)
+    except OSError as error:
+        raise InvalidValue(f"{error.filename} cannot be read: {error.strerror}") from error
+    if not paths:
+        raise InvalidValue(f"{source} matches no file")
+    files = []
+    byte_count = 0
+    newest_ns = 0
+    for path in paths:
+        content, modified_ns = _read_file(path)
+        byte_count += len(content)
+        if byte_count > FILE_BYTES_MAX:
+            subject = f"{path} is" if len(paths) == 1 else f"together, the files {source} are"
+            raise InvalidValue(f"{subject} larger than {FILE_BYTES_MAX} bytes")
+        files.append(FileText(path, _decode(path, content)))
+        newest_ns = max(newest_ns, modified_ns)
+    return SourceContent(tuple(files), newest_ns)
+
+
+def _read_file(path: str) -> tuple[bytes, int]:
+    """Return a file's content, cut just beyond the size limit, and its modification time."""
+    if not path.isprintable():
+        raise InvalidValue(f"the file name {path!a} has an unprintable character; rename the file")
     try:
         # Opening a named pipe would block until something writes to it.
         with open(path, "rb", opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise InvalidValue(f"{path} is not a regular file")
-            content = file.read(FILE_BYTES_MAX + 1)
-            modified_ns = os.fstat(file.fileno()).st_mtime_ns
-        if len(content) > FILE_BYTES_MAX:
-            raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
-        return FileContent(content.decode("utf-8-sig"), modified_ns)
+            return file.read(FILE_BYTES_MAX + 1), os.fstat(file.fileno()).st_mtime_ns
     except OSError as error:
         raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+
+
+def _decode(path: str, content: bytes) -> str:
+    try:
+        return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         lineno = error.object.count(b"\n", 0, error.start) + 1
         raise InvalidValue(f"{path}:{lineno}: invalid UTF-8; save the file as UTF-8") from error
 
 
-def wait_for_content(path: str, read_call: BackgroundCall[FileContent]) -> FileContent:
+def wait_for_content(source: str, read_call: BackgroundCall[SourceContent]) -> SourceContent:
     """Return the result of a `read_content` call. Raises `InvalidValue`, also if the call hangs."""
     try:
         return read_call.result(FILE_S_MAX)
     except TimeoutError as error:
-        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+        raise InvalidValue(f"{source} cannot be read: {error.strerror}") from error
 
 
-def read_targets(path: str, warn: WarnCallback = lambda warning: None) -> tuple[ListedTarget, ...]:
-    """Read a file with at least one target. Raises `InvalidValue`, naming the file."""
-    content = wait_for_content(path, BackgroundCall(partial(read_content, path)))
-    return parse_endpoints(path, content.text, warn)
+def read_targets(
+    source: str, warn: WarnCallback = lambda warning: None
+) -> tuple[ListedTarget, ...]:
+    """Read a source with at least one target. Raises `InvalidValue`, naming the file."""
+    content = wait_for_content(source, BackgroundCall(partial(read_content, source)))
+    return parse_endpoints(source, content.files, warn)
 
 
-def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
-    """Parse a file that must have at least one target. Raises `InvalidValue`, naming the file."""
-    if not (targets := parse_targets(path, text, warn)):
-        raise InvalidValue(f"{path} lists no targets")
-    return targets
+def parse_endpoints(
+    source: str, files: Sequence[FileText], warn: WarnCallback
+) -> tuple[ListedTarget, ...]:
+    """Parse a source that must have at least one target. Raises `InvalidValue`, naming the file."""
+    deadline = ParseDeadline()
+    targets: dict[ListedTarget, None] = {}
+    for path, text in files:
+        targets |= dict.fromkeys(parse_targets(path, text, warn, deadline))
+        if len(targets) > ADDRESSES_MAX:
+            raise InvalidValue(f"{source}: lists more than {ADDRESSES_MAX} targets")
+    if not targets:
+        raise InvalidValue(f"{source} lists no targets")
+    return tuple(targets)
 
 
 def parse_targets(
-    path: str, text: str, warn: WarnCallback = lambda warning: None
+    path: str,
+    text: str,
+    warn: WarnCallback = lambda warning: None,
+    deadline: ParseDeadline | None = None,
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
-    deadline = ParseDeadline()
+    deadline = deadline or ParseDeadline()
     document = parse_document(path, text, deadline)
     reader = TargetGroupReader(document, warn, deadline)
     batches = (

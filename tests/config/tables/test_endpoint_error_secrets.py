@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from dnslb.config.syntax.errors import ConfigProblems
-from dnslb.discovery.file_sd.targets import parse_endpoints
+from dnslb.discovery.file_sd.targets import parse_targets
 from dnslb.errors import InvalidValue
 from tests.config.loading import ConfigLoader
 
@@ -83,7 +83,7 @@ def test_error_in_a_targets_file_has_no_secret() -> None:
     messages: list[object] = []
     for typo in (typo for url in URLS for typo in typos_of(url)):
         try:
-            parse_endpoints("web.json", json.dumps([{"targets": [typo]}]), messages.append)
+            parse_targets("web.json", json.dumps([{"targets": [typo]}]), messages.append)
         except InvalidValue as error:
             messages.append(error)
     assert messages

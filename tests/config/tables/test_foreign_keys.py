@@ -169,7 +169,7 @@ def test_shown_provider_setting_is_valid(loader, typed, flag, value):
 @pytest.mark.parametrize(
     ("typed", "advice"),
     [
-        ('include = "*.toml"', "put all tables in one file"),
+        ('include-dir = "conf.d"', 'write include = ["conf.d/*.toml"]'),
         ('bind-server = ["192.0.2.1", "192.0.2.2"]', "the primary without its secondaries"),
         (GROUP + 'web2 = { addresses = ["192.0.2.2"], disabled = true }', "dnslbctl drain SERVER"),
         (GROUP + 'web2 = [{ address = "192.0.2.2", enabled = false }]', "dnslbctl drain SERVER"),

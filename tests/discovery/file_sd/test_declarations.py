@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.discovery.file_sd import declarations, targets
 from dnslb.discovery.file_sd.declarations import DeclarationParser
+from dnslb.discovery.file_sd.targets import FileText
 from dnslb.errors import InvalidValue
 from dnslb.net.system import yaml_nodes
 
@@ -20,7 +21,9 @@ def group(label, target="192.0.2.1:80", **labels):
 
 def parse(parser, groups, indent=None):
     warnings = []
-    return parser.parse(PATH, json.dumps(groups, indent=indent), warnings.append), warnings
+    return parser.parse(
+        PATH, [FileText(PATH, json.dumps(groups, indent=indent))], warnings.append
+    ), warnings
 
 
 def test_only_changed_groups_are_parsed_again(monkeypatch):
@@ -58,9 +61,9 @@ def test_result_and_line_numbers_do_not_depend_on_earlier_versions(indent):
 def test_line_number_is_right_after_text_that_is_not_ascii():
     lines = [json.dumps(group(label, note="Köln ☃"), ensure_ascii=False) for label in "abc"]
     parser = DeclarationParser()
-    parser.parse(PATH, "[" + ",\n".join(lines) + "]", pytest.fail)
+    parser.parse(PATH, [FileText(PATH, "[" + ",\n".join(lines) + "]")], pytest.fail)
     lines.insert(2, json.dumps(group("d", "no target")))
-    objects = parser.parse(PATH, "[" + ",\n".join(lines) + "]", pytest.fail)
+    objects = parser.parse(PATH, [FileText(PATH, "[" + ",\n".join(lines) + "]")], pytest.fail)
     assert [obj.error.partition(" ")[0] for obj in objects] == ["", "", f"{PATH}:3:", ""]
 
 
@@ -69,7 +72,7 @@ def test_invalid_json_is_refused_although_its_groups_are_known(ending):
     parser = DeclarationParser()
     parse(parser, [group("a")])
     with pytest.raises(InvalidValue, match="invalid JSON"):
-        parser.parse(PATH, f"[{json.dumps(group('a'))}{ending}", pytest.fail)
+        parser.parse(PATH, [FileText(PATH, f"[{json.dumps(group('a'))}{ending}")], pytest.fail)
 
 
 def test_limit_on_values_counts_the_unchanged_groups_too(monkeypatch):

@@ -11,7 +11,7 @@ import trio
 
 from dnslb.discovery.file_sd.declarations import DeclarationParser
 from dnslb.discovery.file_sd.target_file import TargetFile
-from dnslb.discovery.file_sd.targets import read_targets
+from dnslb.discovery.file_sd.targets import FileText, read_targets
 from dnslb.discovery.leader_alerts import LINGER_S
 from dnslb.discovery.names import capacity as name_capacity, reader as name_reader, source_objects
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
@@ -215,7 +215,8 @@ def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
     names_file.write(
         *(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000))
     )
-    declarations = DeclarationParser().parse("names.json", names_file.path.read_text(), pytest.fail)
+    files = [FileText("names.json", names_file.path.read_text())]
+    declarations = DeclarationParser().parse("names.json", files, pytest.fail)
     assert [len(declaration.targets) for declaration in declarations] == [2] * 1000
 
 
