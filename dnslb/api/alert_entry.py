@@ -70,4 +70,4 @@ class Entry(NamedTuple):
     Alerts about a name, a zone or a provider are relayed in any case.
     """
     skips_hold_down: bool = False
-    """Whether it opens an incident at once, because it already stands for recurring failures."""
+    """Whether it opens an incident at once, because it reports what has already happened."""

@@ -148,7 +148,10 @@ class _PreviewBuilder:
     def _describe_accepted(self) -> None:
         forecast = self._forecast
         accepted = [outcome for outcome in forecast.commands if not outcome.is_refused]
-        if not any(outcome.changes_state for outcome in accepted):
+        if any(outcome.is_scheduled for outcome in accepted):
+            self._add("DNS stays as it is for now; if nothing else changes, then at the start:")
+        is_cancellation = self._kind == "clear" and self._commands[0].starts_wall is not None
+        if is_cancellation or not any(outcome.changes_state for outcome in accepted):
             self._add("; ".join(outcome.sentence for outcome in accepted[:ITEMS_SHOWN_MAX]))
         elif self._kind == "drop":
             self._add(
@@ -165,9 +168,9 @@ class _PreviewBuilder:
             self._describe_servers()
         else:
             self._describe_endpoints()
-        replacements = dict.fromkeys(o.replacement for o in accepted if o.replacement)
-        for replacement in list(replacements)[:ITEMS_SHOWN_MAX]:
-            self._warn(replacement)
+        notes = dict.fromkeys(n for o in accepted for n in (o.replacement, o.warning) if n)
+        for note in list(notes)[:ITEMS_SHOWN_MAX]:
+            self._warn(note)
         self._warn_about_last_resorts()
         self._warn_about_deleted_records()
         for risk in dict.fromkeys(outcome.risk for outcome in accepted if outcome.risk):

@@ -152,6 +152,8 @@ def _check_window(command: Command, wall_s: float) -> None:
         raise Malformed(f"starts_at: {command.kind} cannot be scheduled")
     if command.wait:
         raise Malformed("starts_at and wait are mutually exclusive")
+    if command.kind == "drain" and not command.keep_others:
+        raise Malformed("a scheduled drain always keeps other overrides; omit --no-keep-others")
     if command.expires_wall is None:
         return  # The command cancels a window, which may have started at any time.
     if command.starts_wall < wall_s - START_GRACE_S:

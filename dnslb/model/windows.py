@@ -30,6 +30,12 @@ class Window:
     """The operator who set the window."""
     start_wall: float
     end_wall: float
+    addresses: tuple[str, ...] = ()
+    """The addresses that a drain selected when it was scheduled. Only the views use them."""
+    confirmed_names: tuple[str, ...] = ()
+    """The load balancers in which a drain needed ``--yes`` when it was scheduled."""
+    refusal: str = ""
+    """Why the leader could not start a drain when it last tried; "" if it has not tried."""
 
     @property
     def key(self) -> str:

@@ -12,7 +12,8 @@ _ENDPOINT = (
 )
 _CLEAR_HELP = (
     "The endpoint is checked at once, and returns to DNS if it is up. With --wait, the command "
-    f"exits when the name servers return it. {_ENDPOINT}"
+    "exits when the name servers return it. Only --at cancels a drain that is scheduled for "
+    f"later. {_ENDPOINT}"
 )
 
 COMMAND_HELP: dict[str, tuple[str, ...]] = {
@@ -125,11 +126,13 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "A drain is refused if fewer than min-published healthy endpoints would remain. "
             "--yes overrides this, but never drains the last healthy endpoint. With --wait, "
             "the command returns once resolvers' cached answers have expired, so that you can "
-            f"safely stop the server. Undo a drain with clear. {_ENDPOINT}"
+            "safely stop the server. With --at and --for, dnslb starts the drain at that time, or "
+            f"pages you if it is unsafe then. Undo a drain with clear. {_ENDPOINT}"
         ),
         'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
         'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
         "drain 192.0.2.7 --reason deployment --for 30m --wait",
+        'drain 192.0.2.7 --reason "disk swap" --for 2h --at 23:00Z',
         "drain site:fra --reason INC-1234",
     ),
     "force-up": (
@@ -145,6 +148,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         "clear 192.0.2.7 --wait",
         "clear 192.0.2.7 192.0.2.8",
         "clear 192.0.2.7 --reason deployment --wait",
+        "clear 192.0.2.7 --at 23:00Z",
     ),
     "undrain": (_CLEAR_HELP, "undrain 192.0.2.7"),
     "pause": (

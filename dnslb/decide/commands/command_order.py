@@ -64,7 +64,11 @@ def accept_in_order(
     operator = context.operator
     if stamp is None or command.kind == "sync":
         return validate_command(command, context, now)
-    identity = (command.id, command.kind, command.subjects, command.lb)
+    # A drain or clear for another time changes no override, and so conflicts with no command.
+    is_drain_for_later = command.kind == "drain" and command.start_after(now.wall) > now.wall
+    is_cancellation = command.kind == "clear" and command.starts_wall is not None
+    kind = f"{command.kind} --at" if is_drain_for_later or is_cancellation else command.kind
+    identity = (command.id, kind, command.subjects, command.lb)
     if command.id and any((r.id, r.kind, r.subjects, r.lb) == identity for r in operator.history):
         message = f"{_format(command)} was applied"
         return AcceptedCommand((), message, *affected_lbs_and_addresses(command, context))

@@ -21,7 +21,8 @@ from dnslb.decide.commands.context import (
     require_reason,
     resolve_load_balancers,
 )
-from dnslb.decide.commands.override_commands import clear_overrides, set_overrides
+from dnslb.decide.commands.override_commands import set_overrides
+from dnslb.decide.commands.scheduled_drains import accept_clear, accept_drain
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.health.claimed_names import claimed_names
 from dnslb.decide.selection.balancer import Balancer
@@ -56,6 +57,10 @@ _REASON_LENGTH_MAX = 200
 
 def validate_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     """Validate a command and return its effects, or raise `CommandRefused` with the reason."""
+    if len(command.reason) > _REASON_LENGTH_MAX:
+        raise CommandRefused(f"the reason is longer than {_REASON_LENGTH_MAX} characters")
+    if command.expires_wall is not None and command.expires_wall <= now.wall:
+        raise CommandRefused("the expiry time is in the past")
     try:
         return _dispatch_command(command, context, now)
     except InvalidValue as error:
@@ -63,15 +68,13 @@ def validate_command(command: Command, context: CommandContext, now: Now) -> Acc
 
 
 def _dispatch_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    if len(command.reason) > _REASON_LENGTH_MAX:
-        raise CommandRefused(f"the reason is longer than {_REASON_LENGTH_MAX} characters")
-    if command.expires_wall is not None and command.expires_wall <= now.wall:
-        raise CommandRefused("the expiry time is in the past")
     match command.kind:
-        case "drain" | "force-up" | "force-down":
+        case "drain":
+            return accept_drain(command, context, now)
+        case "force-up" | "force-down":
             return set_overrides(command, command.kind, context, now)
         case "clear":
-            return clear_overrides(command, context)
+            return accept_clear(command, context, now)
         case "pause":
             return _pause_updates(command, context, now)
         case "resume":

@@ -21,6 +21,10 @@ class CommandOutcome(NamedTuple):
     """A note on the earlier override that the command replaces; "" if it needs none."""
     refusal: str = ""
     """The error that the command would get as it is, also for lack of ``--yes``; otherwise ""."""
+    warning: str = ""
+    """For a drain, a note on the scheduled drains that overlap with it."""
+    is_scheduled: bool = False
+    """Whether it is a drain for later. The forecast shows what it would do now."""
 
 
 class NameOutcome(NamedTuple):
