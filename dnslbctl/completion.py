@@ -208,5 +208,8 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
         if change["state"] == "held"
     },
     "incidents": lambda api_get: {i["id"]: i["title"] for i in api_get("/incidents").value},
+    "open incidents": lambda api_get: {
+        incident["id"]: incident["title"] for incident in api_get("/status").value["incidents"]
+    },
     "released": lambda api_get: dict.fromkeys(api_get("/status").value["released"], ""),
 }

@@ -18,7 +18,7 @@ COMMAND_GROUPS = (
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),
     ("manage records", ("approve", "drop", "release", "sync", "learn")),
-    ("other", ("reload", "raft", "config", "pki", "completion")),
+    ("other", ("ack", "reload", "raft", "config", "pki", "completion")),
 )
 FOOTER_LINES = (
     "ENDPOINT is a server (web1), 192.0.2.1[:80], tcp://192.0.2.1:80 or site:fra.",

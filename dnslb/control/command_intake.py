@@ -10,6 +10,7 @@ from dnslb.control.request_parsing import parse_command_parameters
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.command_stamp import earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import mono_s
 from dnslb.net.http.messages import ServerRequest
 from dnslb.ports import Cluster, Operations
@@ -29,6 +30,8 @@ async def run_command(
 ) -> CommandReply:
     """Run the command of ``request``, unless its client goes first. Raises `CommandRefused`."""
     client_command_id, client_stamp, age_s = parse_command_parameters(request.parameters)
+    if command.kind == "ack":
+        _require_open_incident(command.subjects[0], operations.status.value)
 
     async def stamp_and_perform() -> CommandReply:
         stamp = await operations.stamp(age_s + mono_s() - arrived_mono, timeout_s)
@@ -46,6 +49,15 @@ async def run_command(
         return await operations.perform(stamped_command, remaining_s)
 
     return await _run_while_connected(request, stamp_and_perform)
+
+
+def _require_open_incident(incident_id: str, status: ControllerStatus) -> None:
+    """Refuse an unknown id here, since the leader lacks the incidents local to a follower."""
+    if all(incident.id != incident_id for incident in status.incidents):
+        raise CommandRefused(
+            f"no open incident has the id {incident_id[:40]!r} on this instance; dnslbctl status "
+            "lists the open ones"
+        )
 
 
 def _require_leader(cluster: Cluster) -> None:

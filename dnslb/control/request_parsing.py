@@ -50,6 +50,7 @@ _SUBJECT_LIMITS_BY_KIND: Mapping[CommandKind, tuple[int, int, str]] = {
     "release": (1, 1, "one name"),
     "sync": (0, SUBJECTS_MAX, "a list of zones (an empty list means all zones)"),
     "learn": (1, 1, "one name"),
+    "ack": (1, 1, "the id of one incident"),
 }
 
 

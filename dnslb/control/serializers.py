@@ -17,7 +17,7 @@ import msgspec
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
-from dnslb.control.alert_facts import alert_message_with_facts, incident_message
+from dnslb.control.alert_facts import alert_message_with_facts, incident_messages
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.address_endpoint_ids import to_endpoint_id
@@ -144,7 +144,7 @@ def status_message(
         "overrides": [override_list_entry(o, status) for o in overrides[:OVERRIDES_SHOWN_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
-        "incidents": [incident_message(incident) for incident in status.incidents],
+        "incidents": incident_messages(status, now.wall),
         "names_awaiting_evaluation": status.unevaluated_count,
         "names_awaiting_checks": sum(view.awaits_page_checks for view in lbs),
         "names_awaiting_up_after": sum(view.only_awaits_up_after for view in unhealthy_lbs),

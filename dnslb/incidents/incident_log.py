@@ -117,6 +117,8 @@ class IncidentLog:
             has_new_message = group.incident.unsent > unsent_before.get(group, 0)
             self._announce_failing_servers(group, now, has_new_message=has_new_message)
             self._announce_hold(group, now, has_new_message=has_new_message)
+            if group.incident.unsent > unsent_before.get(group, 0):
+                group.update(changed_wall=now.wall)
             remember_undelivered(group, self._problems, now)
 
     def _has_subsided(self, key: AlertKey, severity: Severity) -> bool:

@@ -25,6 +25,7 @@ _COMMAND_KEYS = (
     ("d  f  c", "drain; force up or down; clear the override"),
     ("space  v", "mark a row; start or end a range of marked rows"),
     ("p", "pause or resume DNS updates"),
+    ("A", "acknowledge an incident"),
     ("S", "sync with the provider now"),
     ("a  n", "add a voter; add a non-voter"),
     ("t  m  r", "transfer leadership; demote; remove"),

@@ -1,6 +1,6 @@
 """Opens the pages about the past: incidents, their timelines, and the servers' uptime."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from rich.text import Text
@@ -30,16 +30,23 @@ class HistoryPages:
         formatter: RowFormatter,
         styler: TextStyler,
         clock: Callable[[], float],
+        open_ack_form: Callable[[str], Awaitable[None]],
     ) -> None:
         self._app = app
         self._connection = feed.connection
         self._formatter = formatter
         self._styler = styler
         self._clock = clock
+        self._open_ack_form = open_ack_form
 
     async def action_incidents(self) -> None:
         screen = IncidentsScreen(
-            self._styler, self._clock, self._connection.get, self._open_timeline, self.open_server
+            self._styler,
+            self._clock,
+            self._connection.get,
+            self._open_timeline,
+            self.open_server,
+            self._open_ack_form,
         )
         await self._app.push_screen(screen)
 

@@ -7,6 +7,7 @@ from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import MORE, alert_title
 from dnslb.api.alert_visibility import AlertLink, visibility
+from dnslbctl.render.incidents import describe_ack
 from dnslbctl.text.display_terms import SEVERITY_STYLES, RenderContext
 from dnslbctl.text.output import Line, Terminal, age_of, paragraph, sanitize
 lazy from dnslb.api import messages
@@ -70,6 +71,8 @@ def incident_texts(status: messages.Status) -> list[tuple[str, str]]:
     texts = []
     for incident in status["incidents"]:
         text = sanitize(f"{incident['id']} {incident['title']}")
+        if "ack" in incident:
+            text += f"; {describe_ack(incident['ack'], status['at'])}"
         if incident["ended"] is None:
             texts.append((text, SEVERITY_STYLES[incident["severity"]][2]))
         else:

@@ -22,6 +22,12 @@ _HEADER = ("ID", "START", "DURATION", "SEVERITY", "CLIENTS", "CAUSE")
 _IMPACT_CELLS = {True: ("affected", "bad"), False: ("no impact", ""), None: ("unknown", "")}
 
 
+def describe_ack(ack: messages.Acknowledgement, now: str) -> str:
+    """Describe who has taken an incident, until when and why."""
+    until = clock(ack["expires_at"], now)
+    return sanitize(f'acknowledged by {ack["by"]} until {until} (reason "{ack["reason"]}")')
+
+
 def incident_cells(incident: messages.IncidentRecord, now: str) -> list[Span]:
     """Return an incident's start, duration, severity, impact on clients, and cause."""
     _, severity, tone = SEVERITY_STYLES[incident["severity"]]
@@ -30,12 +36,15 @@ def incident_cells(incident: messages.IncidentRecord, now: str) -> list[Span]:
         duration = (f"{duration[0]}, {'ending' if incident['ended_at'] else 'open'}", tone)
     elif incident["state"] == "unknown":
         duration = ("unknown", "")
+    cause = first_sentence(incident["cause"]) or incident["title"]
+    if "ack" in incident:  # A narrow table cuts the end of the cause.
+        cause = f"[acknowledged by {incident['ack']['by']}] {cause}"
     return [
         (clock(incident["since"], now), ""),
         duration,
         (severity.lower(), tone),
         _IMPACT_CELLS[incident["affected_clients"]],
-        (sanitize(first_sentence(incident["cause"]) or incident["title"]), ""),
+        (sanitize(cause), ""),
     ]
 
 
@@ -76,6 +85,8 @@ def timeline_page(
     """Render an incident, followed by the events around it."""
     start, duration, severity, impact, _ = (text for text, _ in incident_cells(incident, now))
     facts = f"{severity}; began {start}; duration {duration}; clients: {impact}"
+    if "ack" in incident:
+        facts += f"; {describe_ack(incident['ack'], now)}"
     title = [terminal.paint(line, "bold") for line in paragraph(incident["title"], terminal)]
     events = events_page(incident["events"], now, terminal, should_fold=should_fold, wraps=True)
     return [*title, *paragraph(facts, terminal), "", *events]

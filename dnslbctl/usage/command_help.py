@@ -151,6 +151,14 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         "clear 192.0.2.7 --at 23:00Z",
     ),
     "undrain": (_CLEAR_HELP, "undrain 192.0.2.7"),
+    "ack": (
+        (
+            "The status shows who has taken the incident, and dnslb sends no reminders for it. The "
+            "acknowledgement ends early if the incident gets worse or resolves. It changes no "
+            "severity, and does not acknowledge the incident at your pager."
+        ),
+        'ack 48151bf00025f5ab --reason "restoring the database" --for 2h',
+    ),
     "pause": (
         "Health checks continue, but failed endpoints stay in DNS until the pause ends.",
         'pause example.org --reason "provider migration" --for 1h',

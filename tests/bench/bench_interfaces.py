@@ -17,6 +17,7 @@ all names are in one zone. With --zones, each has its own. --rows selects groups
     plan       a plan without changes, and checking the provider
     simulate   simulating a failure, and replaying the journal
     reload     reloading without a change, with one more name, and with one fewer
+    ack        acknowledging an incident
     restart    starting again
 
 A row includes the work that the daemon does after its response, but not what an idle daemon uses

@@ -171,7 +171,7 @@ def test_commands_arrive_as_they_were_given(
     assert "done" in ctl_stdout(daemon, *command_line.split()).splitlines()
     ((received_command, timeout_s),) = daemon.fake_ops.commands
     assert timeout_s == 30.0
-    assert received_command.keep_others == (command.kind == "drain")
+    assert received_command.keep_others == (command.kind in ("drain", "force-up", "force-down"))
     assert structs.replace(received_command, keep_others=False) == Command(
         command.kind,
         command.subjects,

@@ -9,12 +9,14 @@ import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_time
+from dnslb.control.alert_facts import ack_message
 from dnslb.control.history.events import query_log
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.serializers import event_message
 from dnslb.errors import HistoryUnavailable
 from dnslb.incidents.incident_events import INCIDENT_EVENT, incident_fields
 from dnslb.model.views.status import LogEntry, OpenIncident, Severity
+from dnslb.model.windows import Window
 
 LEAD_TIME_S = 45.0
 """A timeline starts this long before its incident, to include what led to it."""
@@ -111,11 +113,16 @@ class IncidentQueries:
     history: HistoryQueries | None
     live_entries: Sequence[LogEntry]
     open_incidents: Collection[OpenIncident]
+    acks: Mapping[str, Window] = frozendict()
+    """The acknowledgements in effect, by the id of their incident."""
 
     async def list_since(self, since_wall: float) -> HistoryResult[list[IncidentHistory]]:
         """Return the incidents that were open at any time since ``since_wall``."""
         log = await query_log(self.history, self.live_entries, since_wall, kinds=(INCIDENT_EVENT,))
         incidents, damage = collect_incidents(log.value, self.open_incidents)
+        for record in (incident.record for incident in incidents):
+            if record["state"] == "open" and (ack := self.acks.get(record["id"])):
+                record["ack"] = ack_message(ack)
         return HistoryResult(incidents, "; ".join(filter(None, (log.missing, damage))))
 
     async def timeline(

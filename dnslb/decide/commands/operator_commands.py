@@ -13,6 +13,7 @@ from dnslb.api.server_names import (
 )
 from dnslb.api.text import describe_obsolete_ids, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.commands.ack_command import acknowledge
 from dnslb.decide.commands.context import (
     CommandContext,
     expiry_suffix,
@@ -89,6 +90,8 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
             return _request_sync(command, context)
         case "learn":
             return _redetect_check(command, context)
+        case "ack":
+            return acknowledge(command, context, now)
 
 
 def _resolve_pause_scope(command: Command, context: CommandContext) -> str:

@@ -35,9 +35,13 @@ class IncidentsScreen(OverlayScreen):
     """The list, open incidents first and then the newest.
 
     `fetch` sends a GET request. Enter calls `open_timeline`, or for a failure `open_server`.
+    The key A replaces the list with the form that `open_ack_form` opens for an incident's id.
     """
 
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q,i", "dismiss", priority=True)]
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape,q,i", "dismiss", priority=True),
+        Binding("A", "acknowledge", priority=True),
+    ]
 
     def __init__(
         self,
@@ -46,11 +50,13 @@ class IncidentsScreen(OverlayScreen):
         fetch: Callable[[str], Awaitable[Reply]],
         open_timeline: Callable[[messages.IncidentRecord], Awaitable[None]],
         open_server: Callable[[str], Awaitable[None]],
+        open_ack_form: Callable[[str], Awaitable[None]],
     ) -> None:
         super().__init__()
         self._fetch = fetch
         self._open_timeline = open_timeline
         self._open_server = open_server
+        self._open_ack_form = open_ack_form
         self._incidents: Sequence[messages.IncidentRecord] = ()
         self._fetched_at = ""
         self._rows = RowList(self._cells, lambda _: _COLUMNS, styler, clock=clock, name="incidents")
@@ -61,7 +67,7 @@ class IncidentsScreen(OverlayScreen):
     def compose(self) -> ComposeResult:
         with Vertical(classes="page wide list") as box:
             box.border_title = "Incidents and failures of the last 7 days"
-            box.border_subtitle = "enter shows the timeline or the server; esc closes"
+            box.border_subtitle = "enter shows the details; A acknowledges; esc closes"
             yield self._rows
             yield self._note
 
@@ -118,6 +124,14 @@ class IncidentsScreen(OverlayScreen):
             await self._open_server(event.key.server)
         elif isinstance(event.key, int):
             await self._open_timeline(self._incidents[event.key])
+
+    async def action_acknowledge(self) -> None:
+        key = self._rows.key
+        if not isinstance(key, int) or self._incidents[key]["state"] != "open":
+            self.notify("only an open incident can be acknowledged")
+            return
+        self.dismiss()  # The list would be outdated after the command.
+        await self._open_ack_form(self._incidents[key]["id"])
 
     async def action_dismiss(self, result: None = None) -> None:
         self.dismiss(result)

@@ -167,6 +167,9 @@ class Installation:
         self.leader = by_name[name]
         return self._status(self.leader)["loadbalancers"]["healthy"] == self.size.name_count
 
+    def open_incident_ids(self) -> list[str]:
+        return [incident["id"] for incident in self._status(self.leader)["incidents"]]
+
     def _status(self, member: MemberHost) -> dict[str, Any]:
         return Client(str(member.socket), WAIT_S_MAX).get("/status").value
 

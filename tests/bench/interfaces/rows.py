@@ -192,6 +192,21 @@ def measure_simulate(trial: Trial) -> None:
     trial.measure_commands("dnslb replay --since 1h -c FILE")
 
 
+def measure_ack(trial: Trial) -> None:
+    """Open an incident, by keeping a failed server in DNS for one name, and acknowledge it."""
+    site = trial.site
+    trial.run("dnslbctl pause NAME --reason work")
+    site.servers[SERVER].down()
+    site.wait_until_published(SERVER, 1)
+    site.wait_until(lambda: bool(site.open_incident_ids()), pause_s=2.0)
+    command = f"dnslbctl ack {site.open_incident_ids()[0]} --reason work"
+    trial.meter.settle()
+    trial.measure_change("dnslbctl ack INCIDENT --reason work", partial(trial.run, command))
+    _restore_server(trial)
+    trial.run("dnslbctl resume --yes")
+    trial.meter.settle()
+
+
 def measure_restart(trial: Trial) -> None:
     trial.site.stop()
     trial.measure_change("a restart", trial.site.start)
@@ -211,6 +226,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "plan": measure_plan,
     "simulate": measure_simulate,
     "reload": measure_reload,  # After the replay, whose result a new name would change.
+    "ack": measure_ack,  # Late, since its incident stays open for minutes.
     "restart": measure_restart,
 }
 """The groups, in the order in which they run."""

@@ -190,6 +190,26 @@ def test_incident_opens_its_folded_timeline(served):
     run_console(served.daemon.path, scenario)
 
 
+@pytest.mark.parametrize("keys", [("A",), ("i", "A")])
+def test_open_incident_is_acknowledged_from_the_panes_or_the_list(daemon, keys):
+    incident = OpenIncident("abc", "critical", "outage (www)", NOW_WALL - 95, None, "2 failed")
+    daemon.fake_ops.set_status(replace(make_status(), incidents=(incident,)))
+
+    async def scenario(driver):
+        for key in keys:
+            await driver.wait_text("2 failed" if key == "A" and "i" in keys else "dnslb")
+            await driver.press(key)
+        await driver.wait_text("Acknowledge an incident", "outage (www)", "reminders stop")
+        await driver.write("restore")
+        await driver.wait_text("dnslbctl ack abc --reason restore --for 8h")
+        await submit(driver)
+        await driver.wait_text("done", "Close")
+
+    run_console(daemon.path, scenario)
+    ((command, _),) = daemon.fake_ops.commands
+    assert (command.kind, command.subjects, command.for_s) == ("ack", ("abc",), 8 * 3600)
+
+
 def test_steered_name_is_listed_with_its_pools(daemon):
     pools = (Pool("a.example.org", 9), Pool("b.example.org", 1))
     lbs = (make_lb_view(pool.name, ep(f"tcp://192.0.2.{pool.weight}:80")) for pool in pools)
