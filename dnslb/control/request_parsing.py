@@ -10,6 +10,7 @@ from dnslb.api import codec
 from dnslb.api.codec import Malformed
 from dnslb.api.messages import START_GRACE_S
 from dnslb.api.text import without_joiners
+from dnslb.control.reload_requests import ReloadOptions
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import redact_selector
 from dnslb.model.command_stamp import Stamp
@@ -207,6 +208,14 @@ def parse_count_parameter(parameters: Mapping[str, str], name: str) -> int:
     if not (value.isascii() and value.isdecimal()) or len(value) > 18:
         raise Malformed(f"{name}: expected a whole number, got {value[:40]!r}")
     return int(value)
+
+
+def parse_reload_request(body: bytes) -> ReloadOptions:
+    """Parse a request to reload, whose body may be empty. Raises `Malformed` if it is invalid."""
+    fields = _decode_object(body) if body.strip() else {}
+    if unknown_keys := fields.keys() - {"all", "check", "insist"}:
+        raise Malformed(f"unknown key {min(unknown_keys)[:40]!r}; valid keys: all, check, insist")
+    return ReloadOptions(_bool(fields, "all"), _bool(fields, "check"), _bool(fields, "insist"))
 
 
 def _decode_object(body: bytes) -> dict[str, object]:

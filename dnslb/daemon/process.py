@@ -22,6 +22,7 @@ from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.memory import MemoryReclaimer
 from dnslb.daemon.reload import Reloader, supervisor_status
+from dnslb.daemon.rollout.service import ReloadService
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
 from dnslb.net.system.file_io_timeouts import BackgroundCall
@@ -91,7 +92,7 @@ def _fatal_message(error: BaseException, config: Config) -> str:
 
 async def _main(config: Config, load_config: ConfigLoader) -> None:
     notifier = SystemdNotifier.from_environment()
-    reloader = Reloader(load_config, notifier)
+    reloads = ReloadService(load_config, notifier)
     # Install signal handlers first, so that a signal during startup is not lost.
     with (
         trio.open_signal_receiver(*STOP_SIGNALS) as stop_signals,
@@ -101,10 +102,10 @@ async def _main(config: Config, load_config: ConfigLoader) -> None:
         # The entry point blocked it. Unblock it now, or child processes would inherit the mask.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
         async with trio.open_nursery() as nursery:
-            instance = Instance(config, reload=reloader.request_and_wait)
+            instance = Instance(config, reloads=reloads)
             nursery.start_soon(_stop_on_signal, stop_signals, instance, notifier)
-            nursery.start_soon(_reload_on_sighup, sighups, instance, reloader)
-            nursery.start_soon(reloader.run, instance)
+            nursery.start_soon(_reload_on_sighup, sighups, instance, reloads.reloader)
+            nursery.start_soon(reloads.run, instance)
             nursery.start_soon(notifier.run, partial(supervisor_status, instance))
             nursery.start_soon(_announce_ready, instance, notifier)
             nursery.start_soon(_reclaim_memory, instance)

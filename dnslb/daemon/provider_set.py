@@ -65,6 +65,12 @@ class ProviderSet:
         self._get_zone_hosts = config.providers_for
         return [cfg.provider_name for cfg in cfgs]
 
+    async def check_new(self, config: Config) -> None:
+        """Raise the `DnslbError` that `open` would raise for ``config``, but keep nothing open."""
+        for cfg in config.provider_configs:
+            if cfg.provider_name not in self._configs:
+                await factory.make_provider_bundle(cfg, self._clock, may_share_state=True).aclose()
+
     def _other_copies(self, provider: str, zone: str) -> list[ZoneCopy]:
         hosts = (cfg.provider_name for cfg in self._get_zone_hosts(zone))
         return [self._zone_copies[name] for name in hosts if name != provider]

@@ -28,6 +28,24 @@ def describe_reload(old: Config, new: Config) -> list[str]:
     return lines
 
 
+def summarize_reload(old: Config, new: Config) -> str:
+    """Return the changes in one phrase, such as "adds shop.example; removes the server web3"."""
+    verbs = {"added": "adds", "named": "names", "changed": "changes", "removed": "removes"}
+    phrases = [
+        f"{verbs[kind]} {join_limited(sorted(names))}"
+        for kind, names in _compare_names(old, new).items()
+        if names
+    ]
+    phrases += (
+        f"{verbs[kind]} the server{'s' if labels[1:] else ''} {join_limited(labels)}"
+        for kind, labels in _compare_servers(old, new).items()
+        if labels
+    )
+    if not phrases and old.digest != new.digest:
+        return "changes settings, but no name or server"
+    return "; ".join(phrases) or "changes no name or server"
+
+
 def possible_rename_warnings(old: Config, new: Config, overrides: Iterable[Override]) -> list[str]:
     """Warn if a drained or forced-down server vanishes while a server with new addresses appears.
 

@@ -28,6 +28,8 @@ lazy from dnslbctl.tls import Credentials
 
 READ_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
+CLUSTER_RELOAD_TIMEOUT_S = 180.0
+"""Longer than the leader waits for a member to parse its files."""
 
 
 class CommandSession:
@@ -147,7 +149,7 @@ class CommandSession:
 
         if self._found_sockets:
             return sockets.choose_instance(self._found_sockets, self._timeout_s)
-        if self.call.command == "reload":
+        if self.call.command == "reload" and not self.call.has("--all"):
             self._found_sockets = [sockets.find_process(os.environ, self._timeout_s).path]
         else:
             self._found_sockets = sockets.find_installation(os.environ, self._timeout_s)

@@ -214,10 +214,13 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "reload": (
         (
-            "Only this instance reloads. If the configuration has errors, they are listed and the "
-            "previous one stays in effect."
+            "If the configuration has errors, they are listed and the previous one stays in "
+            "effect. Without --all, only this instance reloads. With it, each member of a Raft "
+            "cluster rereads its own files, so copy them first. An error or a difference on one "
+            "member changes nothing on any. To skip an unreachable member, add --yes."
         ),
         "reload",
+        "reload --all",
     ),
     "raft": (
         (

@@ -5,12 +5,14 @@ import os
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
 
 from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
+from dnslb.control.reload_requests import ReloadOptions
 from dnslb.control.serializers import RoundTripLookup
 from dnslb.errors import CommandRefused, InstanceStopping
 from dnslb.model.checks.monitor import Monitor
@@ -75,13 +77,14 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
     assert (await handlers(request)).status == 409
     reply = CommandReply(False, ("first: wrong", "second: wrong"))
 
-    async def reload() -> CommandReply:
+    async def reload(options: ReloadOptions) -> CommandReply:
         await trio.lowlevel.checkpoint()
+        assert options == ReloadOptions()
         return reply
 
     operations = FakeOperations(STATUS)
     handlers = ControlHandlers(
-        operations, operations, INSTANCE_INFO, FrozenClock(), reload_config=reload
+        operations, operations, INSTANCE_INFO, FrozenClock(), reloads=SimpleNamespace(reload=reload)
     )
     error_response = await handlers(request)
     assert error_response.status == 409
@@ -89,6 +92,9 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
     reply = CommandReply(True, ("reloaded",))
     success_body = json.loads(await read_body(await handlers(request)))
     assert success_body == {"ok": True, "sentences": ["reloaded"]}
+    # A typo must not turn a check into a reload.
+    typo = ServerRequest("POST", "/v1/reload", "", body=b'{"chek": true}', peer=LOCAL_PEER)
+    assert (await handlers(typo)).status == 400
 
 
 async def test_only_local_agent_vote_includes_round_trip_time() -> None:

@@ -24,7 +24,7 @@ import trio
 
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
-from dnslb.daemon.reload import Reloader
+from dnslb.daemon.rollout.service import ReloadService
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
@@ -219,10 +219,8 @@ class Simulation(trio.abc.HostnameResolver):
             load_config, ["--config", str(self.directory / f"{member}.toml")], os.environ
         )
         clock = self._clocks_by_member[member]
-        reloader = Reloader(config_loader, SystemdNotifier.from_environment())
-        instance = Instance(
-            config_loader(is_startup=True), clock=clock, reload=reloader.request_and_wait
-        )
+        reloads = ReloadService(config_loader, SystemdNotifier.from_environment())
+        instance = Instance(config_loader(is_startup=True), clock=clock, reloads=reloads)
         process.instance = instance
         assert not instance.config.lb_errors, instance.config.lb_errors
 
@@ -232,7 +230,7 @@ class Simulation(trio.abc.HostnameResolver):
 
         with process.scope:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(reloader.run, instance)
+                nursery.start_soon(reloads.run, instance)
                 nursery.start_soon(announce_ready)
                 await instance.run()
                 nursery.cancel_scope.cancel()

@@ -164,6 +164,10 @@ class Coordinator:
         """Send a control API read to every other member, and return each member's own response."""
         return MemberResponses({}, {})
 
+    async def query_member(self, member: str, path: str, parameters: Mapping[str, str]) -> bytes:
+        """Return one other member's own response. Raises `CommandRefused` if there is none."""
+        raise CommandRefused("this instance has no connection to other instances")
+
     async def query_receivers(self) -> dict[str, bool | None]:
         """Return whether each other member has a [notify] receiver; None if it does not respond."""
         return {}

@@ -174,6 +174,7 @@ def measure_reload(trial: Trial) -> None:
     trial.record(
         "dnslbctl reload", average([trial.meter.measure(site.reload) for _ in range(RELOAD_COUNT)])
     )
+    trial.measure_commands("dnslbctl reload --all --check", "dnslbctl reload --all")
     site.write_configs(name_count + 1)
     trial.measure_change("dnslbctl reload, with one more name", reload_and_publish)
     site.write_configs(name_count)

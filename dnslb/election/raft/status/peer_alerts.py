@@ -165,7 +165,7 @@ class PeerAlertEvaluator:
         message = f"the configuration of {outlier_names} differs from that of {other_names}"
         if difference := self.poller.describe_difference(peer, digest, own_digest):
             message += f": {difference}"
-        next_step = "give all members the same configuration, then run dnslbctl reload on each"
+        next_step = "give all members the same configuration, then run dnslbctl reload --all"
         if leader in (local_id, *peers):
             next_step += f"; {leader} is the leader"
         elif leader_info and (name := {own_digest: local_id, digest: peer}.get(leader_info.digest)):
