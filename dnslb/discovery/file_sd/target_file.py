@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -16,7 +16,10 @@ from dnslb.net.system.file_io_timeouts import BackgroundCall
 lazy from dnslb.discovery.file_sd import declarations, targets
 lazy from dnslb.discovery.file_sd.declarations import DeclarationParser
 lazy from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
-lazy from dnslb.discovery.file_sd.targets import FileText, SourceContent
+lazy from dnslb.discovery.file_sd.targets import SourceContent
+
+if TYPE_CHECKING:
+    from dnslb.discovery.file_sd.targets import FileText
 
 UNUSED_S_MAX = 10.0
 """How long the latest version of a discovery source may be unused before a warning is raised."""
