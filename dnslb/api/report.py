@@ -8,7 +8,7 @@ from typing import Literal, TypedDict
 
 type OutageKind = Literal["down", "partly-down", "planned"]
 """A name is partly down while a failed address stays in DNS, and a server while only some of its
-checks fail. Planned is downtime during a name's maintenance or a server's drain.
+checks fail. Planned is a name's downtime during its maintenance, or a server's drain.
 """
 
 
@@ -53,7 +53,7 @@ class Uptime(TypedDict):
     covers_until: str
     """When it was last monitored within the period."""
     no_data: list[Period]
-    """When it had no known health, apart from the report's own ``no_data``."""
+    """When it had no known health for a minute or more, outside the report's own ``no_data``."""
 
 
 class Report(TypedDict):

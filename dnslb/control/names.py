@@ -48,20 +48,24 @@ def parse_name_query(
 ) -> NameQuery:
     """Parse the query parameters. Raises `Malformed` for a bad label, state, site or sort key."""
     parameters = request.parameters
-    labels = {}
-    if "label" in parameters:
-        # Every repetition counts, because the last one alone would select more names.
-        selectors = parse_qs(request.query, keep_blank_values=True)["label"]
-        try:
-            labels = parse_selector(",".join(selectors))
-        except InvalidLabel as error:
-            raise Malformed(str(error)) from error
     return NameQuery(
         parse_server_selection(parameters, lb_names, status),
-        labels,
+        parse_labels(request),
         parse_choices(parameters, "state", STATES),
         parse_choices(parameters, "sort", [*SORT_KEYS]) or ("state",),
     )
+
+
+def parse_labels(request: ServerRequest) -> Mapping[str, str]:
+    """Return the labels that a request's ``label`` parameters require. Raises `Malformed`."""
+    if "label" not in request.parameters:
+        return {}
+    # Every repetition counts, because the last one alone would select more names.
+    selectors = parse_qs(request.query, keep_blank_values=True)["label"]
+    try:
+        return parse_selector(",".join(selectors))
+    except InvalidLabel as error:
+        raise Malformed(str(error)) from error
 
 
 def name_chunks(

@@ -36,6 +36,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.views.status import ChangeView, ControllerStatus, LoadBalancerView, ZoneView
 
+_DATE = re.compile(r"\d{4}-\d\d-\d\d")
 _TIME_OF_DAY = re.compile(r"(\d\d:[\d:.]+)(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?", re.ASCII)
 _SECONDS_BY_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 LISTED_CHANGES_MAX = 20
@@ -201,9 +202,9 @@ def why_message_at(
 def parse_past_time(text: str, now: Now) -> float:
     """Parse a past time and return it as a Unix timestamp.
 
-    Accepts RFC 3339, the most recent occurrence of a time of day such as ``03:12`` (UTC) or
-    ``03:12+01:00``, or an age such as ``15m``. Raises `Malformed` for anything else, and for a time
-    in the future.
+    Accepts RFC 3339, a date (its start in UTC), the most recent occurrence of a time of day such as
+    ``03:12`` (UTC) or ``03:12+01:00``, or an age such as ``15m``. Raises `Malformed` for anything
+    else, and for a time in the future.
     """
     at_wall = _parse_time(text, now)
     if at_wall > now.wall + _CLOCK_SKEW_S_MAX:
@@ -211,11 +212,13 @@ def parse_past_time(text: str, now: Now) -> float:
     return at_wall
 
 
-def parse_period(parameters: Mapping[str, str], now: Now) -> tuple[float, float]:
-    """Return the parameters ``since`` and ``until``. By default, ``since`` is a day earlier."""
+def parse_period(
+    parameters: Mapping[str, str], now: Now, default_s: float = 86400
+) -> tuple[float, float]:
+    """Return the parameters ``since`` and ``until``. The default period is ``default_s``."""
     until_wall = _parse_time(parameters["until"], now) if "until" in parameters else math.inf
     if "since" not in parameters:
-        return min(until_wall, now.wall) - 86400, until_wall
+        return min(until_wall, now.wall) - default_s, until_wall
     since_wall = parse_past_time(parameters["since"], now)
     if until_wall < since_wall:
         raise Malformed(f"until ({to_time(until_wall)}) is before since ({to_time(since_wall)})")
@@ -231,7 +234,7 @@ def _parse_time(text: str, now: Now) -> float:
             offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
             second = to_second_of_day(clock) - offset_s
             return (now.wall - second) // 86400 * 86400 + second
-        return from_time(text)
+        return from_time(f"{text}T00:00:00Z" if _DATE.fullmatch(text) else text)
     except ValueError:
         examples = "2026-01-31T03:12:00Z, 03:12 (UTC), 03:12+01:00, 15m (ago)"
         raise Malformed(f"invalid time {text[:40]!r}; examples: {examples}") from None

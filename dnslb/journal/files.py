@@ -13,7 +13,7 @@ import shutil
 import threading
 import zlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from io import BufferedIOBase
 from pathlib import Path
@@ -94,10 +94,17 @@ def read_raw_lines(path: Path, *, include_partial: bool = False) -> Iterator[byt
 
 class JournalFileWriter:
     """Appends to the newest journal file, and deletes older ones beyond ``bytes_max`` or
-    ``age_s_max``.
+    ``age_s_max``. It passes each file to ``before_delete`` first.
     """
 
-    def __init__(self, directory: Path, bytes_max: int, age_s_max: float) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        bytes_max: int,
+        age_s_max: float,
+        before_delete: Callable[[Path], None] = lambda path: None,
+    ) -> None:
+        self._before_delete = before_delete
         self._directory = directory
         self._bytes_max = bytes_max
         self._age_s_max = age_s_max
@@ -171,7 +178,7 @@ class JournalFileWriter:
         for path in files:
             if total_bytes <= bytes_max and file_stats[path].st_mtime >= now_wall - self._age_s_max:
                 break
-            _delete_file(path)
+            self._delete_file(path)
             total_bytes -= sizes[path]
 
     def _free_disk_space(self) -> None:
@@ -187,7 +194,12 @@ class JournalFileWriter:
                     "its state"
                 )
                 raise OSError(errno.ENOSPC, message)
-            _delete_file(older_files[0])
+            self._delete_file(older_files[0])
+
+    def _delete_file(self, path: Path) -> None:
+        self._before_delete(path)
+        summary_path(path).unlink(missing_ok=True)
+        path.unlink()
 
     def _has_disk_space(self) -> bool:
         fs_stats = os.statvfs(self._directory)
@@ -200,11 +212,6 @@ def _summary_bytes(path: Path) -> int:
         return summary_path(path).stat().st_size
     except FileNotFoundError:
         return 0
-
-
-def _delete_file(path: Path) -> None:
-    summary_path(path).unlink(missing_ok=True)
-    path.unlink()
 
 
 def _compress_file(path: Path) -> None:

@@ -54,6 +54,15 @@ class HealthChange(msgspec.Struct, array_like=True, gc=False):
     is_drained: bool = False
 
 
+def name_health(line: LoadBalancerLine) -> RecordedState:
+    """Return the state with which a name counts in the availability and the outage report."""
+    return _unless_planned(_HEALTH_BY_LB_STATE[line.state], line)
+
+
+def _unless_planned(state: VerdictState, line: LoadBalancerLine) -> RecordedState:
+    return "planned" if state == "down" and line.maintenance is not None else state
+
+
 class HealthChangeCollector:
     """Collects the health changes in the lines of one file."""
 
@@ -68,9 +77,10 @@ class HealthChangeCollector:
     def add_line(self, line: AnyLine, last_step_wall: float) -> None:
         match line:
             case LoadBalancerLine(wall=wall, name=name):
-                self._add(HealthChange(wall, name, "", _HEALTH_BY_LB_STATE[line.state], wall))
+                self._add(HealthChange(wall, name, "", name_health(line), wall))
                 if line.ipv4 or _IPV4_ID in self._latest_by_lb[name]:
-                    self._add(HealthChange(wall, name, _IPV4_ID, line.ipv4, wall))
+                    ipv4 = line.ipv4 and _unless_planned(line.ipv4, line)
+                    self._add(HealthChange(wall, name, _IPV4_ID, ipv4, wall))
                 self._remove(wall, name, line.gone)
                 endpoints = self._failed_by_lb.pop(name, {})
                 endpoints.update((endpoint.id, endpoint) for endpoint in line.endpoints)
@@ -84,6 +94,16 @@ class HealthChangeCollector:
                 self.changes.append(HealthChange(last_step_wall, ""))
             case _:
                 pass
+
+    def add_pause(self, start_wall: float, end_wall: float) -> None:
+        """Leave a period without states, and resume the present ones after it."""
+        self.changes.append(HealthChange(start_wall, ""))
+        self.changes += (
+            msgspec.structs.replace(latest, wall=end_wall, since_wall=end_wall)
+            for latest_by_endpoint in self._latest_by_lb.values()
+            for latest in latest_by_endpoint.values()
+            if latest.state is not None
+        )
 
     def _add_endpoint(self, lb: LoadBalancerLine, line: EndpointLine) -> None:
         if line.id not in self._valid_ids:

@@ -21,11 +21,12 @@ from dnslb.journal.codec.line_format import (
     StoredStateLine,
 )
 from dnslb.journal.dns_changes import CHANGE_LINE_KINDS, ChangeCollector
-from dnslb.journal.files import file_number
 from dnslb.journal.health_timeline import TimelineBuilder
+from dnslb.journal.outages.store import OutageStore
 from dnslb.journal.reader import (
     JournalFile,
     JournalListing,
+    is_continued_by,
     read_intact_lines,
     read_lines,
     read_listing,
@@ -36,6 +37,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.views.status import ChangeView, ControllerStatus, LogEntry
 from dnslb.model.votes.availability import HealthHistory, Withdrawal
+from dnslb.model.votes.conditions import Month, Recording
 
 _RUNNING_GRACE_S = 1.0
 """dnslb is assumed to have been running for this many seconds after a process's last
@@ -193,7 +195,7 @@ class JournalArchive:
         unconfirmed_writes: list[ChangeView] = []
         previous: JournalFile | None = None
         for file, summary in self._summaries(self._files(since_wall), name=name):
-            if previous is None or not _continues(previous, file):
+            if previous is None or not is_continued_by(previous, file):
                 builder.close_timelines()
             if file.header.jumped_s:
                 builder.shift(file.header.jumped_s)
@@ -215,6 +217,23 @@ class JournalArchive:
         in_period = sorted(w for w in withdrawals if w.wall >= since_wall and is_selected(w.lb))
         return HealthHistory(
             builder.timelines_by_lb, builder.drains, in_period, builder.ipv4_timelines
+        )
+
+    def recordings(self, month: Month, until_wall: float) -> list[Recording]:
+        """Return a month's conditions of names and servers, even if the journal has expired.
+
+        The present conditions last until ``until_wall``, which must not be in the future.
+        """
+        listing = self._read_listing()
+        # Report the unreadable files, which may belong to this month unless a later one starts it.
+        if any(file.header.wall < month.end_wall for file in listing.readable):
+            listing.files_since(month.start_wall, self._note_damage)
+        return OutageStore(self.directory).read(
+            listing,
+            month,
+            until_wall,
+            is_recording=self.unwritable_since_wall is None,
+            on_damage=self._note_damage,
         )
 
     def _follow_writes(self, writes: list[ChangeView], file: JournalFile) -> ChangeCollector:
@@ -325,9 +344,3 @@ class JournalArchive:
 
     def _note_damage(self, path: Path, reason: str) -> None:
         self.damage.setdefault(str(path), reason)
-
-
-def _continues(previous: JournalFile, file: JournalFile) -> bool:
-    """Return whether one process wrote both files, and nothing is missing between them."""
-    is_next = file_number(file.path) == file_number(previous.path) + 1
-    return is_next and file.header.run == previous.header.run and not file.header.gap

@@ -50,6 +50,12 @@ class JournalFile(NamedTuple):
     """Whether the file that follows this one is unreadable."""
 
 
+def is_continued_by(previous: JournalFile, file: JournalFile) -> bool:
+    """Return whether one process wrote both files, and nothing is missing between them."""
+    is_next = file_number(file.path) == file_number(previous.path) + 1
+    return is_next and file.header.run == previous.header.run and not file.header.gap
+
+
 class JournalListing(NamedTuple):
     """The files of a journal at one moment."""
 

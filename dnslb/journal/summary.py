@@ -15,18 +15,24 @@ from typing import Any
 
 import msgspec
 
-from dnslb.journal.codec.line_format import InputLine, LogEntryLine
+from dnslb.decide.events_and_actions import LoopStalled
+from dnslb.journal.codec.input_codec import EventDecoder
+from dnslb.journal.codec.line_format import GenericEventLine, InputLine, LogEntryLine
+from dnslb.journal.condition_collector import AddressNote, ConditionCollector, NameChange
 from dnslb.journal.dns_changes import ChangeCollector
 from dnslb.journal.files import is_closed, summary_path
 from dnslb.journal.health_timeline import HealthChange, HealthChangeCollector
-from dnslb.journal.reader import read_intact_lines
+from dnslb.journal.reader import OnSkip, read_intact_lines
+from dnslb.model.dns.records import Plan
 from dnslb.model.views.status import ChangeView, LogEntry
 from dnslb.model.votes.availability import Withdrawal
 
 log = logging.getLogger(__name__)
 
-FORMAT_VERSION = 4
+FORMAT_VERSION = 6
 """Increase this whenever a summary of the same file would differ."""
+_PAUSE_S_MIN = 30.0
+"""A process that stands still for this long, as in a paused VM, has no data for that time."""
 
 type _EventRow = tuple[int, float, str, dict[str, Any]]
 """A log entry's position in the file, time, message and fields."""
@@ -45,6 +51,10 @@ class FileSummary(msgspec.Struct):
     """Compressed lists of `_EventRow`, so that a query decodes only the kinds that it needs."""
     damage: str
     """Why the first skipped line was skipped; "" if the file is intact."""
+    name_changes: list[NameChange]
+    address_notes: list[AddressNote]
+    pauses: list[tuple[float, float]]
+    """The start and end of each period in which the process stood still."""
 
     def events(self, kinds: Collection[str] = ()) -> list[LogEntry]:
         """Return the log entries of these kinds, or of all, in the order of the file."""
@@ -117,16 +127,22 @@ def _summarize(path: Path, line_kinds: tuple[str, ...] = (), name: str = "") -> 
 
     health = HealthChangeCollector(on_skip)
     changes = ChangeCollector(infers_peer_changes=False)
+    conditions = ConditionCollector()
+    pauses: list[tuple[float, float]] = []
     rows_by_kind: dict[str, list[_EventRow]] = {}
     last_step_wall = None
     for position, line in enumerate(read_intact_lines(path, on_skip, line_kinds, name)):
         if isinstance(line, InputLine):
             last_step_wall = line.at.wall
+            if pause := _find_pause(line, on_skip):
+                pauses.append(pause)
+                health.add_pause(*pause)
         elif isinstance(line, LogEntryLine):
             row = (position, line.wall, line.message, line.fields)
             rows_by_kind.setdefault(line.kind, []).append(row)
         else:
             health.add_line(line, last_step_wall or 0.0)
+            conditions.add_line(line, last_step_wall or 0.0)
         changes.add_line(line, on_skip)
     return FileSummary(
         last_step_wall,
@@ -135,4 +151,18 @@ def _summarize(path: Path, line_kinds: tuple[str, ...] = (), name: str = "") -> 
         changes.unconfirmed_writes,
         {kind: zlib.compress(msgspec.json.encode(rows)) for kind, rows in rows_by_kind.items()},
         damage,
+        conditions.changes,
+        conditions.notes,
+        pauses,
     )
+
+
+def _find_pause(line: InputLine, on_skip: OnSkip) -> tuple[float, float] | None:
+    """Return the start and end of the long stall that a line reports, if any."""
+    if not (isinstance(line, GenericEventLine) and line.name == "stalled"):
+        return None
+    event = EventDecoder(lambda zone, plan_id: Plan(zone, (), 0)).try_decode(line, on_skip)
+    if not isinstance(event, LoopStalled) or event.stalled_s < _PAUSE_S_MIN:
+        return None
+    end_wall = line.at.wall - max(line.at.mono - event.ended_mono, 0.0)
+    return round(end_wall - event.stalled_s, 3), round(end_wall, 3)

@@ -17,6 +17,7 @@ def availability_row(
     available = _rounded_ratio(stats)
     down_s = round(stats.down_s, 3)
     unknown_s = round(stats.unknown_s, 3)
+    planned_s = round(stats.planned_s, 3)
     longest_outage_s = round(stats.longest_outage_s, 3)
     withdrawal_s = stats.median_withdrawal_s
     in_service = _without_maintenance(record, until_wall)
@@ -34,7 +35,7 @@ def availability_row(
         "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
         "covers_since": time_or_none(stats.covers_since),
         "withdrawal_seconds_max": max((round(s, 3) for s in stats.withdrawals_s), default=None),
-        "maintenance_seconds": in_service["maintenance_seconds"] if in_service else 0.0,
+        "maintenance_seconds": in_service["maintenance_seconds"] if in_service else planned_s,
         "in_service_available": in_service["available"] if in_service else available,
         "in_service_down_seconds": in_service["down_seconds"] if in_service else down_s,
         "in_service_unknown_seconds": in_service["unknown_seconds"] if in_service else unknown_s,

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from dnslb.api.codec import Malformed
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
+from dnslb.control.history.selectors import selected_addresses
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.names import parse_qualified_name
@@ -32,13 +33,6 @@ async def query_log(
         return await history.query_events(since_wall, live_entries, until_wall, kinds)
     entries = [entry for entry in live_entries if since_wall <= entry.at_wall <= until_wall]
     return HistoryResult([e for e in entries if not kinds or e.kind in kinds], _NO_JOURNAL_WARNING)
-
-
-def selected_addresses(subject: str, status: ControllerStatus) -> set[str]:
-    """Return the servers that an argument selects, including an address that has been removed."""
-    selector = normalize_selector(subject)
-    views = (view for lb in status.loadbalancers.values() for view in lb.endpoints)
-    return {selector, *(view.endpoint.address for view in views if view.matches_selector(selector))}
 
 
 def event_filter(subject: str, status: ControllerStatus) -> EventFilter:

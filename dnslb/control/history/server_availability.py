@@ -2,10 +2,9 @@
 
 import math
 from bisect import bisect_right
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, partial
-from itertools import groupby, pairwise
+from itertools import pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -18,20 +17,13 @@ from dnslb.api.server_names import (
 from dnslb.control.history.availability import HealthRecord
 from dnslb.control.history.merge import CLOCK_SKEW_S_MAX
 from dnslb.model.grouping import group_by
+from dnslb.model.votes.server_states import EndpointHistory, ServerTransition, server_transitions
 
 TIMELINE_SLICES = 168
 """For the default period of a week, each slice is an hour."""
 RECENT_OUTAGES_MAX = 10
-_LETTERS = {"down": "d", "partly-down": "p", "maintenance": "m", "up": "u"}
+_LETTERS = {"down": "d", "partly-down": "p", "planned": "m", "up": "u"}
 _LETTERS_WORST_FIRST = "dpmu?"
-_STATES_BY_PRECEDENCE = ("down", "up", "maintenance", "unknown", "spare")
-
-
-class _Transition(NamedTuple):
-    wall: float
-    state: str | None
-    is_passing: bool = False
-    """Whether any check passes, even if its endpoint is drained."""
 
 
 class _Outage(NamedTuple):
@@ -76,35 +68,6 @@ def add_server_names(
             row["server_name"] = name
 
 
-def _server_transitions(records: Sequence[HealthRecord]) -> Iterator[_Transition]:
-    """Yield the server's state at each time when the health or drain of an endpoint changed."""
-    steps: list[tuple[float, int, str | bool | None]] = []
-    for index, record in enumerate(records):
-        steps += [(wall, index, state) for wall, state in record.transitions]
-        for start_wall, end_wall in record.drains:
-            steps += [(start_wall, index, True), (end_wall, index, False)]
-    health: list[str | None] = [None] * len(records)
-    is_drained = [False] * len(records)
-    counts: Counter[str | None] = Counter()
-    passing_count = 0
-
-    def condition(index: int) -> str | None:
-        return "maintenance" if is_drained[index] and health[index] else health[index]
-
-    for wall, simultaneous in groupby(sorted(steps, key=itemgetter(0)), itemgetter(0)):
-        for _, index, value in simultaneous:
-            counts[condition(index)] -= 1
-            if isinstance(value, bool):
-                is_drained[index] = value
-            else:
-                passing_count += (value == "up") - (health[index] == "up")
-                health[index] = value
-            counts[condition(index)] += 1
-        state = next((s for s in _STATES_BY_PRECEDENCE if counts[s]), None)
-        state = "partly-down" if counts["down"] and counts["up"] else state
-        yield _Transition(wall, state, passing_count > 0)
-
-
 def _summarize(
     records: Sequence[HealthRecord],
     start_wall: float,
@@ -114,8 +77,9 @@ def _summarize(
     seconds = dict.fromkeys((*_LETTERS, "unknown"), 0.0)
     timeline = ["?"] * TIMELINE_SLICES
     slice_s = (until_wall - start_wall) / TIMELINE_SLICES
-    transitions = [step for step in _server_transitions(records) if step.wall < until_wall]
-    transitions.append(_Transition(until_wall, None))
+    endpoints = [EndpointHistory(record.transitions, record.drains) for record in records]
+    transitions = [step for step in server_transitions(endpoints) if step.wall < until_wall]
+    transitions.append(ServerTransition(until_wall, None))
     outages = _find_outages(transitions, was_recording)
     for (from_wall, state, _), (to_wall, _, _) in pairwise(transitions):
         if state is None or state == "spare":
@@ -136,7 +100,7 @@ def _summarize(
         "up_seconds": round(seconds["up"], 3),
         "partly_down_seconds": round(seconds["partly-down"], 3),
         "down_seconds": round(seconds["down"], 3),
-        "maintenance_seconds": round(seconds["maintenance"], 3),
+        "maintenance_seconds": round(seconds["planned"], 3),
         "unknown_seconds": round(seconds["unknown"], 3),
         "outages": len(outages),
         "longest_outage_seconds": round(max((o.down_s for o in outages), default=0.0), 3),
@@ -172,7 +136,7 @@ def _was_removed(
 
 
 def _find_outages(
-    transitions: Sequence[_Transition], was_recording: Callable[[float], bool]
+    transitions: Sequence[ServerTransition], was_recording: Callable[[float], bool]
 ) -> list[_Outage]:
     """Return the outages, oldest first.
 

@@ -212,6 +212,8 @@ class LoadBalancerLine(JournalLine, tag="lb"):
     """The ids of the endpoints that were removed."""
     ipv4: VerdictState | None = None
     """See `LoadBalancerView.ipv4_health`; None also in journals up to 0.8.0."""
+    maintenance: str | None = None
+    """The reason for its active maintenance window, if it has one."""
 
 
 class LoadBalancerRemovedLine(JournalLine, tag="lb-gone"):

@@ -126,6 +126,7 @@ class OutputWriter:
             ],
             gone=[endpoint_id for endpoint_id in old_lines if endpoint_id not in new_lines],
             ipv4=view.ipv4_health,
+            maintenance=view.maintenance.reason if view.maintenance else None,
         )
 
     def _encode_change_updates(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:

@@ -1,14 +1,21 @@
 """Availability statistics: how long an endpoint or load balancer was up, down or unknown."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 lazy from statistics import median
 
-type RecordedState = Literal["up", "down", "unknown", "spare"]
-"""A health state, or "spare" while a check fails as a replica's does.
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 
-That time counts as neither up nor down, because the check cannot tell whether a replica works.
+_PLAIN_IPV4_ID = re.compile(r"[a-z]+://(?P<address>\d+\.\d+\.\d+\.\d+)(:\d+)?(/[^=]*)?")
+"""The id of an endpoint that publishes the IPv4 address that it checks."""
+
+type RecordedState = Literal["up", "down", "unknown", "spare", "planned"]
+"""A health state, or one of two kinds of failure that count as neither up nor down.
+
+An endpoint is "spare" while its check fails as a replica's does, because the check cannot tell
+whether a replica works. A name is "planned" while it is down during its maintenance.
 """
 
 type StateTransition = tuple[float, RecordedState | None]
@@ -23,6 +30,16 @@ type Timelines = dict[str, dict[str, list[StateTransition]]]
 
 The id "" is the load balancer as a whole, which is up while any of its endpoints is.
 """
+
+
+def endpoint_address(endpoint_id: str) -> str:
+    """Return the address of the endpoint with this id, or "" for the load balancer as a whole.
+
+    May raise `InvalidValue`. A week can have thousands of ids, so the usual form is not validated.
+    """
+    if match := _PLAIN_IPV4_ID.fullmatch(endpoint_id):
+        return match["address"]
+    return EndpointSpec.from_id(endpoint_id).address if endpoint_id else ""
 
 
 class DrainPeriod(NamedTuple):
@@ -58,8 +75,8 @@ class HealthHistory(NamedTuple):
 class AvailabilityStats:
     """Accumulated uptime and outage statistics of one endpoint or load balancer.
 
-    An outage ends only when the state is up or spare, so neither a restart of dnslb nor a period of
-    unknown state splits it in two. All instants must come from the same clock.
+    An outage ends only when the state is up, spare or planned, so neither a restart of dnslb nor a
+    period of unknown state splits it in two. All instants must come from the same clock.
     """
 
     lb: str
@@ -70,6 +87,7 @@ class AvailabilityStats:
     up_s: float = 0.0
     down_s: float = 0.0
     unknown_s: float = 0.0
+    planned_s: float = 0.0
     outages: int = 0
     longest_outage_s: float = 0.0
     """The downtime of the longest outage."""
@@ -106,13 +124,15 @@ class AvailabilityStats:
                     self.up_s += elapsed_s
                 case "unknown":
                     self.unknown_s += elapsed_s
+                case "planned":
+                    self.planned_s += elapsed_s
                 case "down":
                     self.down_s += elapsed_s
                     self._current_outage_s += elapsed_s
                     self.longest_outage_s = max(self.longest_outage_s, self._current_outage_s)
                 case "spare" | None:
                     pass
-        if state in ("up", "spare"):
+        if state in ("up", "spare", "planned"):
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
             self.outages += 1
