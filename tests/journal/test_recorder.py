@@ -17,14 +17,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry
 from dnslb.net.clock import Clock
 from tests.decide.controller_sim import make_balancer, settings
-from tests.patience import WAIT_TIMEOUT_S
+from tests.journal.file_waits import wait_for
 from tests.providers.alert_recorder import AlertRecorder
-
-
-async def wait_for(condition) -> None:
-    with trio.fail_after(WAIT_TIMEOUT_S):
-        while not condition():  # noqa: ASYNC110 - files change without an event
-            await trio.sleep(0.01)
 
 
 def make_recorder(directory, alerts) -> JournalRecorder:

@@ -14,6 +14,7 @@ from dnslb.journal.reader import readable_files
 from dnslb.model.current_time import Now
 from dnslb.model.votes.conditions import Month
 from dnslb.net.clock import Clock
+from tests.journal.file_waits import wait_for
 from tests.journal.outages.reports import (
     WWW,
     C,
@@ -26,7 +27,6 @@ from tests.journal.outages.reports import (
     start,
 )
 from tests.journal.recorded import restart_sim
-from tests.journal.test_recorder import wait_for
 from tests.providers.alert_recorder import AlertRecorder
 
 STORED_DIR = Path(__file__).parent.parent / "stored"
