@@ -28,8 +28,10 @@ EXEMPT_STRUCT_PREFIXES = (
     "dnslb.providers.octodns.worker_protocol.",
     # Members exchange these only if their command versions are equal.
     "dnslb.control.steering_writes.",
+    "dnslb.daemon.rollout.steps.",
     "dnslb.election.raft.consensus.messages.",
     "dnslb.election.raft.network.",
+    "dnslb.model.election.cluster.ClusterCommand",
     "dnslb.model.election.successor_probe_messages.",
     # The recorded data of earlier releases covers their formats.
     "dnslb.election.migration.",

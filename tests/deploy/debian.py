@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 
-import pytest
 from packaging.tags import parse_tag, sys_tags
 
 from tests.isolation import MACHINE_ENVIRON
@@ -21,27 +20,16 @@ PACKAGE_FILES_DIR = "usr/lib/dnslb/files"
 PYTHON = Path(sys.base_prefix, "bin/python3.15")
 
 
-def build_package(directory: Path) -> Path:
-    """Build the package, or skip the test if that is not possible here."""
+def build_package(directory: Path, source: Path = ROOT) -> Path:
+    """Build the package of a source tree, or skip the test if that is not possible here."""
     environ = {"PATH": f"{PYTHON.parent}:/usr/bin:/bin:{os.environ['PATH']}"}
     dependencies = list(_installed_dependencies("dnslb"))
     # Otherwise the build needs wheels that only PyPI has, as it does with `tests/run --newest`.
-    if _are_pinned_versions(dependencies):
+    if _are_pinned_versions(dependencies, source):
         (wheel_dir := directory / "wheels").mkdir(parents=True)
         for dependency in dependencies:
             _build_wheel(dependency, wheel_dir)
         environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheel_dir)}
-    return _run_build(directory, ROOT, environ)
-
-
-def build_previous_package(directory: Path, source: Path) -> Path:
-    """Build the package of 0.12.0, which runs on Debian's own Python."""
-    script = "import ensurepip, sysconfig; print(sysconfig.get_python_version(), end='')"
-    command = ["/usr/bin/python3", "-c", script]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    if result.returncode:
-        pytest.skip("/usr/bin/python3 lacks ensurepip: install the Debian package python3-venv")
-    environ = {"PATH": f"/usr/bin:/bin:{os.environ['PATH']}", "PYTHONS": result.stdout}
     return _run_build(directory, source, environ)
 
 
@@ -76,10 +64,10 @@ def _installed_dependencies(name: str) -> Iterator[Distribution]:
         ]
 
 
-def _are_pinned_versions(packages: list[Distribution]) -> bool:
+def _are_pinned_versions(packages: list[Distribution], source: Path) -> bool:
     """Return whether these have the versions in constraints.txt, which the build insists on."""
     version_by_package = dict(
-        re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text())
+        re.findall(r"(?m)^(\S+)==(\S+)", (source / "tests/constraints.txt").read_text())
     )
     return all(
         version_by_package.get(package.name, package.version) == package.version

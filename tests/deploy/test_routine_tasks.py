@@ -11,7 +11,7 @@ import pytest
 
 from dnslb import __version__
 from tests.deploy.conftest import HostFactory
-from tests.deploy.debian import build_later_release, build_package, build_previous_package
+from tests.deploy.debian import build_later_release, build_package
 from tests.deploy.hosts import read_command_blocks, wait_for
 from tests.deploy.routine_site import (
     ADDRESSES_BY_HOST,
@@ -43,7 +43,7 @@ class Packages(NamedTuple):
 @pytest.fixture
 def packages(tmp_path: Path) -> Packages:
     old_source = extract_source(PREVIOUS_RELEASE, tmp_path / "previous-source")
-    previous = build_previous_package(tmp_path / "previous", old_source)
+    previous = build_package(tmp_path / "previous", old_source)
     current = build_package(tmp_path / "current")
     if __version__ != PREVIOUS_RELEASE:
         return Packages(previous, current, __version__)

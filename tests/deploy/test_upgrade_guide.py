@@ -22,7 +22,7 @@ __all__ = ["start_named"]
 GUIDE = ROOT / "docs/operations/upgrading.md"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
-OLD_DIRECTORY = "dnslb-0.12.0"
+OLD_DIRECTORY = f"dnslb-{PREVIOUS_RELEASE}"
 CHANGING_FILE_SCRIPT = """
 truncate --size=100M /var/lib/dnslb/changing
 timeout 3 sh -c 'while echo >>/var/lib/dnslb/changing; do :; done' &

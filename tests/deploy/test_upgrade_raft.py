@@ -23,5 +23,5 @@ def test_raft_members_are_upgraded(site: UpgradeSite) -> None:
     site.check_failover(2, 3, 4, 5)
     assert stable_override_fields(site.overrides(NEW_TAG)) == old_overrides
     site.assert_dns_history("23456", "2345", "23456")
-    # The last old member cannot tell the upgrade from a lost quorum.
+    # The last old member has no quorum while the second pod restarts, which can be slow here.
     assert {page["instance_id"] for page in site.pages()} <= {"dnslb-0"}

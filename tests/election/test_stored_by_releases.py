@@ -21,6 +21,8 @@ per name. Old incidents went in without the fields that are derived when they ar
 
 import json
 import shutil
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -58,7 +60,12 @@ from tests.election.stored.plain_form import (
 from tests.election.stored.record import extract, read_expected, release_dir, write_archive
 from tests.fake_clock import FakeClock
 from tests.system.daemons import REPO_ROOT
-from tests.system.upgrades.releases import COMMIT_BY_RELEASE, PREVIOUS_RELEASE, releases_since
+from tests.system.upgrades.releases import (
+    COMMIT_BY_RELEASE,
+    PREVIOUS_RELEASE,
+    extract_release,
+    releases_since,
+)
 
 TABLES_OF_0_12_0 = {
     *("overrides", "pauses", "approvals", "rejections", "deletions", "commands", "owned", "guard"),
@@ -135,10 +142,14 @@ def test_every_release_has_recorded_data(release: str) -> None:
     assert names >= {"expected.json", "data.tar.xz"}, "see tests/election/stored/record.py"
 
 
-def test_every_table_of_0_12_0_is_filled() -> None:
-    expected = read_expected(release_dir("0.12.0"))
+@pytest.mark.parametrize(
+    ("release", "names"),
+    [("0.12.0", TABLES_OF_0_12_0), ("0.13.0", {*TABLES_OF_0_12_0, "unchecked_names"})],
+)
+def test_every_table_is_filled(release: str, names: set[str]) -> None:
+    expected = read_expected(release_dir(release))
     tables = expected["tables"] | expected["instance_tables"]
-    assert {name for name, rows in tables.items() if len(rows) >= 2} == TABLES_OF_0_12_0
+    assert {name for name, rows in tables.items() if len(rows) >= 2} == names
 
 
 @pytest.mark.parametrize("release", recorded_since("0.1.0"))
@@ -184,6 +195,42 @@ def test_raft_directory_opens(recording: Path, name: str, tmp_path: Path) -> Non
     }
     if name != "raft-log":
         assert to_plain(member.snapshot.configuration) == raft["configuration"]
+
+
+@pytest.mark.parametrize("name", ["raft-log", "raft-both", "raft-snapshot"])
+@pytest.mark.parametrize("release", releases_since("0.12.0"))
+def test_digests_of_an_earlier_release_are_marked_as_migrated(
+    recording: Path, name: str, tmp_path: Path
+) -> None:
+    extract(recording, f"{name}/raft.sqlite", tmp_path)
+    config = open_raft_directory(tmp_path)[1].state.active_config
+    assert config.migrated_names == {"www.example.org", "api.example.org"}
+
+
+_REWRITE_SNAPSHOT = """
+import sys
+from dnslb.election.state_codec import from_snapshot, to_bytes
+sys.stdout.buffer.write(to_bytes(from_snapshot(sys.stdin.buffer.read(), "it")))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["raft-log", "raft-snapshot"])
+def test_previous_release_reads_all_of_its_raft_state_from_the_rollback_snapshot(
+    name: str, tmp_path: Path
+) -> None:
+    """Today's classes encode that snapshot, so a new field in a named tuple would break it."""
+    extract(release_dir(PREVIOUS_RELEASE), f"{name}/raft.sqlite", tmp_path)
+    _, machine = open_raft_directory(tmp_path)
+    result = subprocess.run(
+        [sys.executable, "-c", _REWRITE_SNAPSHOT],
+        input=machine.earlier_state.to_snapshot(1.0),
+        cwd=extract_release(PREVIOUS_RELEASE, tmp_path).directory,
+        stdout=subprocess.PIPE,
+        check=True,
+    )
+    saved_state = from_snapshot(result.stdout, "it")
+    assert (saved_state.state, saved_state.guard_wall) == (machine.state, machine.guard_ages_wall)
 
 
 @pytest.mark.parametrize("release", recorded_since("0.2.0"))

@@ -37,6 +37,10 @@ def test_digests_equal_those_of_the_release(release: str, monkeypatch: pytest.Mo
     assert compute_digests(release) == golden_digests(release)
 
 
+def test_digests_equal_those_of_0_13_0() -> None:
+    assert compute_digests("0.13.0") == golden_digests("0.13.0")
+
+
 def test_default_host_holds_no_change_after_an_upgrade() -> None:
     with example_directory():
         settings_by_file = {

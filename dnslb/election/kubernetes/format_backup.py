@@ -20,6 +20,7 @@ from dnslb.election.kubernetes.api_codec import (
     Payload,
 )
 from dnslb.election.kubernetes.configmap_codec import dnslb_entries, has_earlier_format
+from dnslb.election.state_codec import ROLLBACK_NAME
 from dnslb.errors import KubernetesConflict, KubernetesError, StoreError
 
 _NAME_LENGTH_MAX = 253
@@ -53,7 +54,7 @@ def backup_needed_for(configmap: KubernetesObject) -> FormatBackup | None:
         return None
     entries = dnslb_entries(configmap)
     digest = hashlib.blake2b(json.dumps(entries, sort_keys=True).encode(), digest_size=6)
-    suffix = f"-before-format-3-{digest.hexdigest()}"
+    suffix = f"-{ROLLBACK_NAME}-{digest.hexdigest()}"
     prefix = configmap.name[: _NAME_LENGTH_MAX - len(suffix)].rstrip(".")
     return FormatBackup(prefix + suffix, entries)
 

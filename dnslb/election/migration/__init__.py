@@ -2,7 +2,8 @@
 
 That is state formats 1 and 2, Raft commands up to version 7, and journal format 1. All of them are
 first read into an `EarlierState`, which keeps the old layout, and `Upgrader` converts only that.
-Nothing here converts today's state to an earlier format.
+Later formats only add to today's layout, and need no migration. Nothing here converts
+today's state to an earlier format.
 
 Rows whose layout is the same today stay untyped until they are converted. If you rename a field of
 such a row, rename it in `upgrade` too.

@@ -102,7 +102,11 @@ class Upgrader:
 
 def upgrade(earlier: EarlierState) -> State:
     """Return a stored state in today's layout, for this release to continue from."""
-    state = Upgrader().upgrade(earlier)
+    return with_migrated_digests(Upgrader().upgrade(earlier))
+
+
+def with_migrated_digests(state: State) -> State:
+    """Mark the active configuration as an earlier release's, whose checks may have other ids."""
     config = replace(state.active_config, migrated_names=frozenset(state.active_config.by_name))
     return structs.replace(state, active_config=config)
 

@@ -19,7 +19,7 @@ from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 from dnslb.model.votes.health import VerdictState
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 """The version of the journal format. Readers reject higher versions."""
 
 

@@ -10,7 +10,7 @@ from dnslb.election.state_codec import (
     SavedState,
     earlier_from_bytes,
     from_bytes,
-    has_earlier_format,
+    has_earlier_layout,
     to_bytes,
 )
 from dnslb.journal.codec.line_format import StoredStateLine
@@ -58,7 +58,7 @@ class StateLineDecoder:
 
     def apply(self, line: StoredStateLine) -> State:
         """Return the state after a line. Raises `StoreError` or one of `DECODING_ERRORS`."""
-        if has_earlier_format(line.state):
+        if has_earlier_layout(line.state):
             self.state = self._apply_earlier(line)
             return self.state
         updated = from_bytes(bytes(line.state), _ORIGIN).state

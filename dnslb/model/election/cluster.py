@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from msgspec import Struct
+
 type Role = Literal["leader", "follower", "candidate", "waiting", "standby", "removed", "dry-run"]
 type Suffrage = Literal["voter", "nonvoter", "staging"]
 
@@ -65,8 +67,7 @@ class ClusterView:
     """The cluster's id; None if there is no cluster, or this instance is waiting to join one."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterCommand:
+class ClusterCommand(Struct, frozen=True, forbid_unknown_fields=True):
     """A cluster management (``dnslbctl raft``) command with its unparsed arguments."""
 
     name: str

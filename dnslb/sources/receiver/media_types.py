@@ -6,7 +6,7 @@ does. With a parameter, both sides can tell another release of dnslb from a Go p
 
 import re
 
-PROTOCOL_VERSION = 2
+PROTOCOL_VERSION = 3
 """Raise it when a message changes so that an agent or receiver could misread it."""
 MONITORS_MEDIA_TYPE = f"application/vnd.dnslb.monitors+json; version={PROTOCOL_VERSION}"
 """The media type of the list of checks, and of the reports on them."""

@@ -25,7 +25,7 @@ NAME, NONCE = "dnslb", "n1"
 RULES_WITHOUT_CREATE = [rule for rule in shipped_rbac_rules() if "create" not in rule["verbs"]]
 
 
-def recorded_data(release: str = "0.12.0", file_name: str = "configmap.json") -> dict[str, str]:
+def recorded_data(release: str = "0.13.0", file_name: str = "configmap.json") -> dict[str, str]:
     with tarfile.open(release_dir(release) / "data.tar.xz") as archive:
         return json.load(archive.extractfile(file_name))
 
@@ -34,7 +34,7 @@ def backups(kube_namespace: KubeNamespace) -> list[dict[str, str]]:
     return [
         configmap["data"]
         for configmap in kube_namespace.list_objects("ConfigMap")
-        if "-before-format-3-" in configmap["metadata"]["name"]
+        if "-before-format-4-" in configmap["metadata"]["name"]
     ]
 
 
@@ -94,7 +94,12 @@ async def upgrade(kube_namespace: KubeNamespace) -> None:
 
 @pytest.mark.parametrize(
     ("release", "file_name"),
-    [("0.1.0", "configmap.json"), ("0.12.0", "configmap.json"), ("0.12.0", "configmap-xz.json")],
+    [
+        ("0.1.0", "configmap.json"),
+        ("0.12.0", "configmap.json"),
+        ("0.13.0", "configmap.json"),
+        ("0.13.0", "configmap-xz.json"),
+    ],
 )
 async def test_only_the_first_leader_backs_up_the_old_entries(
     kube_namespace: KubeNamespace, release: str, file_name: str
@@ -107,7 +112,7 @@ async def test_only_the_first_leader_backs_up_the_old_entries(
     assert backups(kube_namespace) == [old_data]
     new_data = kube_namespace.get("ConfigMap", NAME)["data"]
     assert new_data.keys() == {JSON_KEY, CLAIM_KEY}
-    assert json.loads(new_data[JSON_KEY])["format"] == 3
+    assert json.loads(new_data[JSON_KEY])["format"] == 4
 
     async with loaded_store(kube_namespace, RULES_WITHOUT_CREATE) as store:
         await take_over(kube_namespace, store)

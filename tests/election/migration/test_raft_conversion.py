@@ -7,6 +7,7 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import pytest
@@ -38,7 +39,7 @@ from tests.generated.io_doubles import run_without_thread
 from tests.state_changes import set_pause
 
 NAMES = ("a", "b", "c")
-ROLLBACK_FILE = "before-format-3.snapshot"
+ROLLBACK_FILE = "before-format-4.snapshot"
 CONFIGURATION = RaftConfiguration(
     "c1d2e3f4", 1000, tuple(RaftServer(name, f"{name}:1", "voter", name * 16) for name in NAMES)
 )
@@ -82,8 +83,34 @@ def snapshot_without_facts() -> RaftSnapshot:
     return RaftSnapshot(3, 1, CONFIGURATION, 2, state)
 
 
-def write_directory(directory: Path, snapshot: RaftSnapshot | None = None) -> None:
-    commands = (encode_regular_command(data, 7) for data in (FIRST_COMMAND, SECOND_COMMAND))
+class OldRelease(NamedTuple):
+    """What a release has left in the log, and what must become of that."""
+
+    commands: list[tuple[int, bytes]]
+    """The version and the data of each command."""
+    state_format: int
+    conversion: list[str]
+    """The kinds of the changes in the converting command."""
+
+
+def upgraded_to_0_13_0() -> list[tuple[int, bytes]]:
+    """Return a log that 0.12.0 began, and that 0.13.0 converted and continued."""
+    machine = ReplicatedStateMachine()
+    machine.apply(3, 7, FIRST_COMMAND)
+    changes = (ConvertState(machine.state), set_pause(Pause("", "audit", "kim", 2.0)))
+    commands = [(8, encode_cmd((change,), proposer="n1", now_wall=2.0)) for change in changes]
+    return [(7, FIRST_COMMAND), *commands]
+
+
+RELEASE_0_12_0 = OldRelease([(7, FIRST_COMMAND), (7, SECOND_COMMAND)], 2, ["convert"])
+RELEASE_0_13_0 = OldRelease(upgraded_to_0_13_0(), 3, [])
+from_each_release = pytest.mark.parametrize(
+    "release", [RELEASE_0_12_0, RELEASE_0_13_0], ids=["0.12.0", "0.13.0"]
+)
+
+
+def write_directory(directory: Path, release: OldRelease, snapshot: RaftSnapshot | None) -> None:
+    commands = (encode_regular_command(data, version) for version, data in release.commands)
     entries = (
         FIRST_ENTRY,
         bootstrap_entry(CONFIGURATION),
@@ -96,10 +123,14 @@ def write_directory(directory: Path, snapshot: RaftSnapshot | None = None) -> No
 
 
 @asynccontextmanager
-async def upgraded_cluster(directory: Path, *names: str) -> AsyncIterator[RaftCluster]:
+async def upgraded_cluster(
+    directory: Path, release: OldRelease, *names: str
+) -> AsyncIterator[RaftCluster]:
     """Start some of three members. Only ``c`` lacks the facts."""
     for name in NAMES:
-        write_directory(directory / name, snapshot_without_facts() if name == "c" else None)
+        write_directory(
+            directory / name, release, snapshot_without_facts() if name == "c" else None
+        )
     async with trio.open_nursery() as nursery:
         cluster = RaftCluster(directory, nursery)
         for name in names:
@@ -132,7 +163,7 @@ async def test_all_members_get_the_leaders_conversion(
     autojump_clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part_bytes: int
 ) -> None:
     monkeypatch.setattr(command_codec, "PART_BYTES_MAX", part_bytes)
-    async with upgraded_cluster(tmp_path, "a", "b") as cluster:
+    async with upgraded_cluster(tmp_path, RELEASE_0_12_0, "a", "b") as cluster:
         leader = await cluster.wait_for_lease_holder()
         late_member = await cluster.open("c")
         assert not late_member.member.machine.state.address_owners
@@ -144,36 +175,39 @@ async def test_all_members_get_the_leaders_conversion(
         assert_has_the_commands(published_state)
 
 
+@from_each_release
 async def test_conversion_precedes_every_change_and_happens_once(
-    autojump_clock, tmp_path: Path
+    autojump_clock, tmp_path: Path, release: OldRelease
 ) -> None:
-    async with upgraded_cluster(tmp_path, *NAMES) as cluster:
+    async with upgraded_cluster(tmp_path, release, *NAMES) as cluster:
         leader = await cluster.wait_for_lease_holder()
         await propose_pause(leader, "example.org")
         await cluster.kill(leader)
         leader = await cluster.wait_for_lease_holder()
         await propose_pause(leader, "example.net")
-        assert kinds_of_new_commands(leader) == ["convert", "rows", "rows"]
+        assert kinds_of_new_commands(leader) == [*release.conversion, "rows", "rows"]
 
 
+@from_each_release
 async def test_rollback_file_has_the_last_state_of_the_earlier_release(
-    autojump_clock, tmp_path: Path
+    autojump_clock, tmp_path: Path, release: OldRelease
 ) -> None:
-    async with upgraded_cluster(tmp_path, "a", "b") as cluster:
+    async with upgraded_cluster(tmp_path, release, "a", "b") as cluster:
         leader = await cluster.wait_for_lease_holder()
         await propose_pause(leader, "example.org")
         for daemon in cluster.daemons_by_name.values():
             data = await trio.Path(await wait_for_rollback_file(daemon)).read_bytes()
-            assert json.loads(data)["format"] == 2
+            assert json.loads(data)["format"] == release.state_format
             state = from_snapshot(data, "it").state
             assert_has_the_commands(state)
             assert state.pauses.keys() == {""}
 
 
+@from_each_release
 async def test_nothing_is_converted_while_the_old_state_cannot_be_kept(
-    autojump_clock, tmp_path: Path
+    autojump_clock, tmp_path: Path, release: OldRelease
 ) -> None:
-    async with upgraded_cluster(tmp_path) as cluster:
+    async with upgraded_cluster(tmp_path, release) as cluster:
         obstacles = [trio.Path(tmp_path / name / ROLLBACK_FILE) for name in ("a", "b")]
         for obstacle in obstacles:
             await obstacle.mkdir()
@@ -185,12 +219,15 @@ async def test_nothing_is_converted_while_the_old_state_cannot_be_kept(
         for obstacle in obstacles:
             await obstacle.rmdir()
         await propose_pause(leader, "example.org")
-        assert kinds_of_new_commands(leader) == ["convert", "rows"]
+        assert kinds_of_new_commands(leader) == [*release.conversion, "rows"]
 
 
-async def test_lone_upgraded_member_leaves_its_log_as_it_is(autojump_clock, tmp_path: Path) -> None:
+@from_each_release
+async def test_lone_upgraded_member_leaves_its_log_as_it_is(
+    autojump_clock, tmp_path: Path, release: OldRelease
+) -> None:
     """The old release must be able to run it again, and may have sent it further commands."""
-    async with upgraded_cluster(tmp_path, "a") as cluster:
+    async with upgraded_cluster(tmp_path, release, "a") as cluster:
         daemon = cluster.daemons_by_name["a"]
         await trio.sleep(30)
         assert_has_the_commands(daemon.states[-1][0])
@@ -230,8 +267,16 @@ def test_second_conversion_undoes_nothing(converted_machine: ReplicatedStateMach
     assert converted_machine.state.pauses.keys() == {""}
 
 
+@from_each_release
 def test_earlier_command_after_the_conversion_stops_the_member(
-    converted_machine: ReplicatedStateMachine,
+    converted_machine: ReplicatedStateMachine, release: OldRelease
 ) -> None:
     with pytest.raises(StoreError, match=r"Entry 10 .* earlier command version"):
-        converted_machine.apply(10, 7, SECOND_COMMAND)
+        converted_machine.apply(10, *release.commands[-1])
+
+
+def test_conversion_by_0_13_0_is_not_taken_for_ours() -> None:
+    machine = ReplicatedStateMachine()
+    for index, (version, data) in enumerate(RELEASE_0_13_0.commands):
+        machine.apply(index, version, data)
+    assert (machine.is_converted, machine.replaced_state) == (False, None)

@@ -1,23 +1,22 @@
-"""Before the first write in format 3, a state file of an earlier release is kept beside it."""
+"""Before the first write in format 4, a state file of an earlier release is kept beside it."""
 
-import shutil
 from pathlib import Path
 
 import pytest
 
 from dnslb.election.singleton import SlotFile, StateFileStore
 from dnslb.errors import StoreError
-from tests.election.stored.record import release_dir
+from tests.election.stored.record import extract, release_dir
 from tests.fake_clock import FakeClock
 
 
-@pytest.fixture
-def path(tmp_path: Path) -> Path:
-    return Path(shutil.copy(release_dir("0.2.0") / "daemon" / "state.json", tmp_path))
+@pytest.fixture(params=["0.2.0", "0.13.0"])
+def path(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract(release_dir(request.param), "state.json", tmp_path)
 
 
 def copy_of(path: Path) -> Path:
-    return path.with_name("state.json.before-format-3")
+    return path.with_name("state.json.before-format-4")
 
 
 async def test_copy_has_the_old_bytes_and_outlasts_later_writes(path: Path) -> None:

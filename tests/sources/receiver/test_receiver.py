@@ -130,7 +130,9 @@ async def test_request_for_a_report_is_repeated_after_a_poll_that_may_have_timed
     assert not queue.needs_report
 
 
-@pytest.mark.parametrize(("parameter", "version"), [("", 1), ("; version=3", 3)])
+@pytest.mark.parametrize(
+    ("parameter", "version"), [("", 1), ("; version=2", 2), ("; version=4", 4)]
+)
 async def test_agent_with_another_protocol_version_gets_no_list_and_has_no_vote(
     receiver_harness: ReceiverHarness, parameter: str, version: int
 ) -> None:

@@ -34,9 +34,12 @@ COMMIT_BY_RELEASE = {
     "0.10.0": "180fd3daecc30ffffa4a0c4b50e2f0565249a7ac",
     "0.11.0": "f06b72080580086518ea5465af34010d1391bd2a",
     "0.12.0": "cec625030fddccf68ad75e1470436d8fac71b43d",
+    "0.13.0": "02f14bcc170eff0779a826be821c3c8acf3b7ba5",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
+DOCUMENTED_RELEASES = [PREVIOUS_RELEASE, pytest.param("0.12.0", marks=pytest.mark.long)]
+"""The test parameters for the releases that have their own steps in the upgrade guide."""
 
 # Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and
 # `daemons.become`.

@@ -1,4 +1,4 @@
-"""Agents and daemons of 0.12.0 and of this release refuse each other, and say why."""
+"""Agents and daemons of earlier releases and of this one refuse each other, and say why."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -6,18 +6,26 @@ from pathlib import Path
 import pytest
 
 from tests.system.checks.fleet import Fleet
-from tests.system.upgrades.releases import Release, extract_release
+from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
 
 pytestmark = pytest.mark.slow
 
 AGENTS = ("ams", "waw")
+PROTOCOL_BY_RELEASE = {
+    "0.12.0": "version 1 of the agent protocol",
+    "0.13.0": "version 2 of the agent protocol",
+}
+REFUSAL_BY_RELEASE = {
+    "0.12.0": "the server speaks version 1 of the agent protocol",
+    "0.13.0": "version 2. Run the same release of dnslb on both",
+}
+"""What an agent of this release logs about an earlier daemon."""
 ONLY_BUILT_IN_VOTE = {"t1": "up", "ams": "unknown", "waw": "unknown"}
 
 
-@pytest.fixture
-def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
-    """The last release with version 1 of the agent protocol."""
-    return extract_release("0.12.0", tmp_path_factory.getbasetemp())
+@pytest.fixture(params=DOCUMENTED_RELEASES)
+def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Release:
+    return extract_release(request.param, tmp_path_factory.getbasetemp())
 
 
 @pytest.fixture
@@ -46,10 +54,10 @@ def test_old_agents_have_no_vote_until_they_are_upgraded(fleet: Fleet, release: 
 
     instance.start()
     instance.endpoints[1].down()
-    wait_until_agents_log(fleet, "This agent speaks version 1 of the agent protocol")
+    wait_until_agents_log(fleet, f"This agent speaks {PROTOCOL_BY_RELEASE[release.name]}")
     instance.wait(lambda: refusal_alerts(fleet).keys() == set(AGENTS))
     alert = refusal_alerts(fleet)["ams"]
-    assert "runs agent ams with version 1 of the agent protocol" in alert["sentence"]
+    assert f"runs agent ams with {PROTOCOL_BY_RELEASE[release.name]}" in alert["sentence"]
     assert "run the same release of dnslb" in alert["next"]
     instance.wait(lambda: fleet.votes(1)["t1"] == "down")
     assert fleet.votes(0) == ONLY_BUILT_IN_VOTE
@@ -75,7 +83,7 @@ def test_new_agents_vote_only_while_the_daemon_is_upgraded(fleet: Fleet, release
     instance.start(release=release)
     for name in AGENTS:
         fleet.start_agent(name)
-    wait_until_agents_log(fleet, "the server speaks version 1 of the agent protocol")
+    wait_until_agents_log(fleet, REFUSAL_BY_RELEASE[release.name])
     assert not any("received" in fleet.agent_log(name) for name in AGENTS)
     instance.wait(lambda: fleet.votes(0) == ONLY_BUILT_IN_VOTE)
     assert instance.stop() == 0
@@ -95,5 +103,5 @@ def test_old_daemon_refuses_the_votes_on_a_list_from_before_a_rollback(
     assert instance.stop() == 0
 
     instance.start("--state-dir", str(tmp_path / "restored"), release=release)
-    wait_until_agents_log(fleet, "the server speaks version 1 of the agent protocol")
+    wait_until_agents_log(fleet, REFUSAL_BY_RELEASE[release.name])
     instance.wait(lambda: fleet.votes(0) == ONLY_BUILT_IN_VOTE)

@@ -1,6 +1,5 @@
 """Replicas that compete for a Lease take over the ConfigMap of every earlier release."""
 
-import json
 import subprocess
 import tomllib
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from tests.system.upgrades.releases import (
 from tests.system.upgrades.steps import (
     CtlRunner,
     ips_from_octets,
+    read_overrides,
     run_ctl_with_retries,
     stable_override_fields,
 )
@@ -50,7 +50,7 @@ def test_lease_replicas_keep_their_state_through_an_upgrade(
         return ctl_runner_for(fleet, fleet.wait_for_holder())(*argv)
 
     def fetch_overrides() -> set[tuple[object, ...]]:
-        return stable_override_fields(json.loads(run_ctl_on_holder("--json", "overrides").stdout))
+        return stable_override_fields(read_overrides(fleet[fleet.wait_for_holder()].socket))
 
     def wait_dns(*last_octets: int) -> None:
         fleet.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
@@ -78,7 +78,7 @@ def test_lease_replicas_keep_their_state_through_an_upgrade(
         assert fleet.stop(name) == 0
         fleet[name].release = None
     fleet.start("r1", "r2")
-    assert fetch_overrides() == overrides
+    fleet.wait(lambda: fetch_overrides() == overrides)
     check_failover(2, 3, 4, 5)
     assert dns_setup.foreign() == foreign_records
 

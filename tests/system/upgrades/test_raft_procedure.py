@@ -1,4 +1,4 @@
-"""Follows the manual's upgrade and rollback of a Raft cluster, from the real 0.12.0 with BIND.
+"""Follows the manual's upgrade and rollback of a Raft cluster, from real releases with BIND.
 
 `tests/generated/test_upgrade.py` measures the pauses, and covers the alerts that take minutes.
 """
@@ -17,13 +17,14 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.releases import Release, extract_release
-from tests.system.upgrades.steps import ctl_runner_for, run_ctl_with_retries
+from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
+from tests.system.upgrades.steps import ctl_runner_for, read_overrides, run_ctl_with_retries
 from tests.system.upgrades.witnesses import DnsHistory, Pager
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(550)]
 
 WWW = "www.example.org"
+ROLLBACK_FILE = "before-format-4.snapshot"
 NO_LEADER = "no leader"
 OLD_SETTINGS = "up-after = 0.2"
 NEW_SETTINGS = f"{OLD_SETTINGS}\ntimeout = 7"
@@ -75,19 +76,22 @@ class Installation:
     def wait_for_leader(self, name: str) -> None:
         self.cluster.wait(lambda: self.cluster.status(name)["leader"] is not None)
 
-    def drain_reasons(self, name: str) -> set[str]:
-        return {override["reason"] for override in self.cluster.ctl_json(name, "overrides")}
+    def wait_for_drains(self, name: str, *reasons: str) -> None:
+        """Wait until a member has exactly the drains with these reasons."""
+        socket = self.cluster[name].socket
+        self.cluster.wait(lambda: {row["reason"] for row in read_overrides(socket)} == {*reasons})
 
 
-@pytest.fixture
+@pytest.fixture(params=DOCUMENTED_RELEASES)
 def installation(
+    request: pytest.FixtureRequest,
     make_cluster: Callable[..., Cluster],
     start_named: StartNamed,
     tmp_path: Path,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Installation]:
-    """A running cluster of 0.12.0, in which the first endpoint is drained."""
-    release = extract_release("0.12.0", tmp_path_factory.getbasetemp())
+    """A running cluster of an earlier release, in which the first endpoint is drained."""
+    release = extract_release(request.param, tmp_path_factory.getbasetemp())
     bind = BindSetup(tmp_path, start_named)
     with closing(Pager()) as pager, closing(DnsHistory(bind.named, WWW)) as dns:
         cluster = make_cluster(provider_toml=bind.toml + pager.toml, endpoints=6, lb=OLD_SETTINGS)
@@ -101,7 +105,7 @@ def installation(
         yield installation
 
 
-def test_upgrade_keeps_drains_and_failover_and_pages_only_from_the_last_old_member(
+def test_upgrade_keeps_drains_and_failover_without_needless_pages(
     installation: Installation,
 ) -> None:
     cluster, pager = installation.cluster, installation.pager
@@ -128,22 +132,27 @@ def test_upgrade_keeps_drains_and_failover_and_pages_only_from_the_last_old_memb
     cluster.endpoints[5].up()
     installation.dns.expect_change(3, 4, 5, 6)
     installation.wait_for_warning(cluster.leader(exclude="m1"), "raft-refused")
-    cluster.wait(lambda: ("m1", NO_LEADER) in pager.pages())
+    if installation.old_release.name == "0.12.0":
+        # That release cannot tell the upgrade from a lost quorum.
+        expected_pages = {("m1", NO_LEADER)}
+        cluster.wait(lambda: expected_pages <= pager.pages())
+    else:
+        expected_pages = set()
+        installation.wait_for_warning("m1", "raft-no-leader")
+        assert "m1 cannot rejoin" in ctl_runner_for(cluster, "m1")("status").stdout
 
     assert cluster.stop("m1") == 0
     installation.check_failover(3, 4, 5)
 
     installation.start("m1", None)
-    installation.wait_for_leader("m1")
-    cluster.wait(lambda: installation.drain_reasons("m1"))  # The leader's state follows its name.
-    assert installation.drain_reasons("m1") == {"before", "midway"}
+    installation.wait_for_drains("m1", "before", "midway")
     installation.ctl("m1", "clear", "192.0.2.2")
     installation.dns.expect_change(2, 3, 4, 5, 6)
     installation.check_failover(2, 3, 4, 5)
 
     # On a busy machine, the majority can be missing for long enough to deserve a page.
-    true_pages = {("m2", NO_LEADER), ("m3", NO_LEADER)} if was_slow else set()
-    assert pager.pages() - true_pages == {("m1", NO_LEADER)}
+    true_pages = {(name, NO_LEADER) for name in cluster.hosts_by_name} if was_slow else set()
+    assert pager.pages() <= expected_pages | true_pages
 
 
 def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
@@ -169,7 +178,7 @@ def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
     installation.start("m3", installation.old_release)
     installation.wait_for_leader("m3")
     installation.check_failover(3, 4, 5)
-    assert installation.drain_reasons("m3") == {"before", "midway"}
+    installation.wait_for_drains("m3", "before", "midway")
     assert "cannot load" not in cluster["m3"].log
 
 
@@ -187,7 +196,8 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
     # Every member keeps a copy, so restore that of a follower.
     leader = cluster.leader()
     first, *others = sorted(cluster.hosts_by_name, key=lambda name: name == leader)
-    cluster.wait(lambda: "after" in installation.drain_reasons(first))
+    installation.wait_for_drains(first, "before", "after")
+    cluster.wait((cluster.directory / first / ROLLBACK_FILE).exists)
 
     for name in cluster.hosts_by_name:
         assert cluster.stop(name) == 0
@@ -195,7 +205,7 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
         old_directory = directory.rename(directory.with_suffix(".upgraded"))
         directory.mkdir(mode=0o700)
         (old_directory / "journal").rename(directory / "journal")
-    snapshot = cluster.directory / f"{first}.upgraded" / "before-format-3.snapshot"
+    snapshot = cluster.directory / f"{first}.upgraded" / ROLLBACK_FILE
     config = cluster.configure(cluster[first])
     result = old_release.run("raft", "recover", "--from", str(snapshot), "--config", str(config))
     assert result.returncode == 0, result.stderr
@@ -206,6 +216,6 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
         installation.ctl(first, "raft", "add-voter", name, cluster[name].address)
 
     installation.check_failover(2, 3, 4, 5)
-    assert installation.drain_reasons(leader) == {"before"}
+    installation.wait_for_drains(leader, "before")
     assert "critical" not in dict(installation.alerts(first))
     assert "before" in old_release.ctl(cluster[first].socket, "events", "--since", "1h").stdout

@@ -1,4 +1,4 @@
-"""Follows the manual's upgrade and rollback of a single instance, from the real 0.12.0."""
+"""Follows the manual's upgrade and rollback of a single instance, from real releases."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -11,8 +11,8 @@ import pytest
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.releases import Release, extract_release
-from tests.system.upgrades.steps import run_ctl_with_retries
+from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
+from tests.system.upgrades.steps import read_overrides, run_ctl_with_retries
 from tests.system.upgrades.witnesses import DnsHistory, Pager
 
 pytestmark = pytest.mark.slow
@@ -37,7 +37,7 @@ class Installation:
         self.dns.expect_change(*last_octets, 6)
 
     def drain_reasons(self) -> set[str]:
-        return {override["reason"] for override in self.daemon.json("overrides")}
+        return {override["reason"] for override in read_overrides(self.daemon.socket)}
 
     def alert_kinds(self) -> set[str]:
         """Return the kinds of the warnings and the critical alerts."""
@@ -45,12 +45,15 @@ class Installation:
         return {alert["kind"] for alert in attention if alert["severity"] != "info"}
 
 
-@pytest.fixture
+@pytest.fixture(params=DOCUMENTED_RELEASES)
 def installation(
-    start_named: StartNamed, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+    request: pytest.FixtureRequest,
+    start_named: StartNamed,
+    tmp_path: Path,
+    tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Installation]:
-    """A running instance of 0.12.0, in which the first endpoint is drained."""
-    release = extract_release("0.12.0", tmp_path_factory.getbasetemp())
+    """A running instance of an earlier release, in which the first endpoint is drained."""
+    release = extract_release(request.param, tmp_path_factory.getbasetemp())
     bind = BindSetup(tmp_path, start_named)
     with (
         closing(Pager()) as pager,
@@ -93,7 +96,7 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
 
     assert daemon.stop() == 0
     state_dir = daemon.directory / "state"
-    (state_dir / "state.json.before-format-3").replace(state_dir / "state.json")
+    (state_dir / "state.json.before-format-4").replace(state_dir / "state.json")
     (state_dir / "notified.json").unlink(missing_ok=True)
     result = old_release.run("fence", "reset", "--all", "--config", str(daemon.config), "--yes")
     assert result.returncode == 0, result.stderr

@@ -1,7 +1,8 @@
 """Converts the replicated state of an earlier release, and keeps that for a rollback.
 
-Members of earlier releases could have different rows in some tables. The first leader of this
-release therefore commits its own conversion before any other change (`leadership.md` 5.10).
+The first leader of this release commits the conversion before any other change (`leadership.md`
+5.10). Members of releases up to 0.12.0 could have different rows in some tables, so that command
+then carries the leader's whole state. Otherwise it is empty, and only marks the point of the copy.
 """
 
 import logging
@@ -11,7 +12,7 @@ from pathlib import Path
 import trio
 
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.storage.command_codec import ConvertState, ReplicatedChange
+from dnslb.election.raft.storage.command_codec import ReplicatedChange
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, RollbackState
 from dnslb.election.singleton import write_rollback_file
 from dnslb.election.state_codec import FORMAT_VERSION, ROLLBACK_NAME
@@ -76,7 +77,7 @@ class StateConverter:
             if not self._node.member.is_ready:
                 raise StoreError("This member is not the leader, so nothing was changed.")
             await self._write_snapshot(earlier)
-            await self._commit((ConvertState(self._machine.state),))
+            await self._commit(self._machine.conversion)
 
     async def _keep_replaced_state(self) -> None:
         async with self._lock:
