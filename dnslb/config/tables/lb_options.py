@@ -2,10 +2,9 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from operator import le
 from typing import Any, NamedTuple, TypedDict, cast
 
-from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
+from dnslb.config.syntax.errors import Origin, ProblemCollector
 from dnslb.config.syntax.flag_types import SECRET, Flag, ValueReader
 from dnslb.config.syntax.key_spelling import key_typo_hint
 from dnslb.config.syntax.toml import FromFile
@@ -23,7 +22,7 @@ from dnslb.config.tables.http_options import (
     world_readable_files,
 )
 from dnslb.config.tables.labels import read_labels
-from dnslb.config.tables.status_advice import describe_mistyped_expect
+from dnslb.config.tables.status_ranges import describe_mistyped_expect, to_status_ranges
 from dnslb.config.tables.table_keys import (
     FROM,
     LB_KEYS,
@@ -57,7 +56,6 @@ from dnslb.model.checks.service_protocols import (
 OPTION_CACHE_MAX = 4096
 CA_CHECK_KINDS = frozenset({*HTTP_PROTOCOLS, "tls"})
 """The checks that may verify a certificate. An http check does after a redirect."""
-_STATUS_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
 
 
 class MonitorFields(TypedDict, total=False):
@@ -275,9 +273,9 @@ class OptionReader:
 
     def _load_value(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
-        if flag is HttpCheckKeys.expect and not _are_valid_status_ranges(value):
-            raise InvalidValue(f"expected {_STATUS_HINT}, {describe_value(raw_value)}")
-        if flag is RequestKeys.headers:
+        if flag is HttpCheckKeys.expect:
+            value = to_status_ranges(value, raw_value)
+        elif flag is RequestKeys.headers:
             value = read_headers(value, self.environ)
             for path in world_readable_files(value):
                 self.problems.warn(origin.where(), world_readable_warning(path))
@@ -378,11 +376,3 @@ def _server_name_hint(key: str, table: Mapping[str, object], check_kinds: Collec
         return ""
     name = table[key] if is_host_name(table[key]) else "NAME"
     return f'; for the name that a tls:// check verifies, write server-name = "{name}" instead'
-
-
-def _are_valid_status_ranges(codes: tuple[int, ...]) -> bool:
-    lower_bounds = codes[::2]
-    upper_bounds = codes[1::2]
-    return 0 < len(lower_bounds) == len(upper_bounds) and all(
-        map(le, lower_bounds, upper_bounds, strict=False)
-    )

@@ -41,6 +41,7 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.foreign_keys import ALERTS_ADVICE
 from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.config.tables.labels import LABELS_KIND
+from dnslb.config.tables.status_ranges import STATUS_RANGE
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NAMESPACE_NAMES_MAX, TABLE_NAMES_MAX
 from dnslb.model.balancers.loadbalancer import (
@@ -218,9 +219,9 @@ class HttpCheckKeys:
     )
     expect = LbKey(
         "expect",
-        list_of(integer(100, 599)),
-        "the healthy HTTP status codes, as one or more pairs of lowest and highest",
-        "`[200, 299]`; a bare address accepts 401, and some other 4xx codes",
+        list_of(STATUS_RANGE),
+        "the healthy HTTP status codes. A list of only numbers has pairs of lowest and highest",
+        '`["200-299"]`; a bare address accepts 401, and some other 4xx codes',
         cname=Cname.APPLIES,
     )
 

@@ -84,7 +84,8 @@ def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
             "expect = [200, 299, 401]",
             (
                 ".expect: expected pairs of lowest and highest status code, "
-                "such as [200, 299] or [200, 200, 301, 302], found [200, 299, 401]"
+                "such as [200, 299], or a list with a range in quotes, "
+                'such as ["200-299", 401], found [200, 299, 401]'
             ),
         ),
     ],

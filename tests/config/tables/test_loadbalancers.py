@@ -289,16 +289,19 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: ConfigLoader) -> Non
         (
             "expect = [200]",
             (
-                "expect: expected pairs of lowest and highest status code, such as [200, 299] or "
-                "[200, 200, 301, 302], found [200]"
+                "expect: expected pairs of lowest and highest status code, such as [200, 299], or "
+                'a list with a range in quotes, such as ["200-299", 401], found [200]'
             ),
         ),
         (
             "expect = [299, 200]",
             "expect: expected pairs of lowest and highest status code, such as [200, 299]",
         ),
-        ("expect = 204", "expect: expected a range of status codes, such as [200, 299]; for 204 "),
-        ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),
+        (
+            "expect = 204",
+            'expect: expected a list of status codes and ranges, such as ["200-299", 503]; for 204',
+        ),
+        ("expect = [99, 200]", "expect[0]: expected a status code from 100 to 599, or a range"),
         ('host-header = "a b"', "host-header: expected a host name"),
         ("when-all-down = 'panic'", "when-all-down: expected keep, all, fallback or none"),
         ('fallback = ["192.0.2"]', "fallback[0]: expected an IP address or a host name, found"),
