@@ -428,7 +428,8 @@ class PolicyKeys:
     enough = LbKey(
         "enough",
         integer(0, ADDRESSES_MAX),
-        "how many addresses must be up for the name to count as healthy; 0 means all",
+        "how many addresses must be up for the name to count as healthy; 0 means all, or one "
+        'with `role = "primary"`',
         cname=Cname.APPLIES,
     )
     max_withdraw = LbKey(

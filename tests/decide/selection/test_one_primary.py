@@ -31,7 +31,7 @@ def new_sim(
         )
         for address, priority in priorities.items()
     )
-    lb = make_balancer(NAME, *endpoints, enough=1, **policy)
+    lb = make_balancer(NAME, *endpoints, **policy)
     lb = replace(lb, role="primary", server_names=server_names)
     return ControllerSim(settings(lb)).start()
 
@@ -346,3 +346,9 @@ def test_superseded_primary_is_no_alternative_for_a_drain() -> None:
     sim = sim_after_failover()
     report(sim, {A: PrimaryClaim("a"), B: PrimaryClaim("b", 900)}, 10)
     assert not sim.command("drain", B).ok
+
+
+def test_replica_does_not_degrade_a_name_that_needs_the_primary():
+    sim = new_sim()
+    report(sim, {A: "up", B: REPLICA}, wait_s=120)
+    assert sim.status.loadbalancers[NAME].state == "healthy"
