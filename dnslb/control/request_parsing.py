@@ -33,6 +33,7 @@ TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
 _AGE_S_MAX = 1e9
 _COMMAND_ID_PATTERN = re.compile(r"[0-9A-Za-z-]{0,64}")
+_SECONDS_LIMIT = 10_000_000_000
 _KEYS = frozenset(
     (
         *("kind", "subjects", "reason", "lb", "starts_at", "expires_at", "for_seconds"),
@@ -270,8 +271,8 @@ def _parse_seconds_field(fields: Mapping[str, object], key: str) -> float | None
         return None
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise Malformed(f"{key}: expected a number of seconds")
-    if not 0 < value < 1e10:  # This also rejects NaN and infinity.
-        raise Malformed(f"{key}: expected a number of seconds above 0")
+    if not 0 < value < _SECONDS_LIMIT:  # This also rejects NaN and infinity.
+        raise Malformed(f"{key}: expected a number of seconds above 0 and below {_SECONDS_LIMIT}")
     return float(value)
 
 

@@ -81,6 +81,7 @@ def test_expires_at_is_parsed_as_absolute_time() -> None:
         ({"kind": "sync", "reason": "\ud800"}, "reason: expected one line without control"),
         ({"kind": "sync", "reason": "a\u202eb"}, "reason: expected one line without control"),
         ({"kind": "sync", "insist": 1}, "insist: expected true or false"),
+        ({"kind": "sync", "timeout": 1e11}, "above 0 and below 10000000000"),
         ({"kind": "sync", "timeout": 0}, "timeout: expected a number of seconds above 0"),
         ({"kind": "sync", "timeout": True}, "timeout: expected a number of seconds"),
         ({"kind": "sync", "for_seconds": -1}, "for_seconds: expected a number of seconds above 0"),

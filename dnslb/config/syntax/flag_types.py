@@ -36,6 +36,7 @@ from dnslb.model.names import to_name
 LIST_LENGTH_MAX = 1000
 TEXT_LENGTH_MAX = 4096
 NAME_LENGTH_MAX = 255
+_UNICODE_SPACE = r"[\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000]"
 _BOOL_BY_SPELLING = {  # the spellings that Go's strconv.ParseBool accepts
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
@@ -211,10 +212,22 @@ def text_matching(pattern: str, expected: str, metavar: str, forbidden: str = ""
     return ValueKind(metavar, expected, parse)
 
 
-def _require_printable(text: str) -> str:
-    if len(text) > TEXT_LENGTH_MAX or not text.isprintable():
+def _require_printable(text: str, length_max: int = TEXT_LENGTH_MAX) -> str:
+    if len(text) > length_max:
+        raise InvalidValue(f"expected at most {length_max} characters instead of {len(text)}")
+    if not text.isprintable():
         raise ValueError
     return text
+
+
+def page_text(length_max: int) -> ValueKind[str]:
+    """Return the kind of a text from a web page, which may have spaces such as a no-break one."""
+
+    def parse(text: str) -> str:
+        _require_printable(re.sub(_UNICODE_SPACE, " ", text), length_max)
+        return text
+
+    return ValueKind("TEXT", "printable text", parse)
 
 
 def _validate_command(text: str) -> str:

@@ -33,6 +33,7 @@ from dnslb.config.syntax.flag_types import (
     flags_of,
     integer,
     list_of,
+    page_text,
     whole_seconds_kind,
 )
 from dnslb.config.syntax.key_spelling import intended_key, key_typo_hint, key_words
@@ -51,7 +52,7 @@ from dnslb.model.balancers.loadbalancer import (
     RECORD_KINDS,
 )
 from dnslb.model.balancers.site_names import to_site
-from dnslb.model.checks.http_options import METHODS, SourcedValue
+from dnslb.model.checks.http_options import BODY_LENGTH_MAX, METHODS, SourcedValue
 from dnslb.model.checks.monitor import TEXT_LENGTH_MAX
 from dnslb.model.checks.service_protocols import ROLES
 from dnslb.model.names import to_name
@@ -265,7 +266,7 @@ class RequestKeys:
     )
     body = LbKey(
         "body",
-        TEXT,
+        page_text(BODY_LENGTH_MAX),
         "text that the body's first 64 KiB must contain, or `regex:` and a regular expression",
         "none",
         cname=Cname.APPLIES,

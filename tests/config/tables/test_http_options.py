@@ -76,6 +76,11 @@ def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
             'headers = { A = { env = "TOKEN" } }',
             ".headers: 'A.env' is not a valid header name",
         ),
+        pytest.param(
+            f'body = "{"x" * 5000}"',
+            f".body: expected at most 1000 characters instead of 5000, found '{'x' * 80}'...",
+            id="long",
+        ),
         ('body = "regex:"', ".body: the regular expression after regex: is empty"),
         ('ca = "none.pem"', ".ca: cannot read 'none.pem' (no such file or directory)"),
         ('ca = "/dev/null"', ".ca: '/dev/null' contains no PEM certificate"),
@@ -209,3 +214,9 @@ def test_tls_check_uses_the_configured_ca_and_server_name(loader: ConfigLoader) 
     assert config.loadbalancers[0].endpoints[0].monitor.http == HttpOptions(
         ca=SourcedValue(str(ca_file), pem.strip()), server_name="backend.example.org"
     )
+
+
+def test_body_may_have_a_no_break_space(loader: ConfigLoader) -> None:
+    toml = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1/"]\nbody = "5\u00a0EUR"'
+    (lb,) = loader.load(toml).loadbalancers
+    assert lb.endpoints[0].monitor.http.body == "5\u00a0EUR"

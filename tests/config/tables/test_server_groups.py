@@ -75,9 +75,9 @@ def test_name_follows_the_address_into_other_groups_and_lists(loader):
 BAD_LINES = [
     ('web3 = ["192.0.2.1"]', "192.0.2.1 already belongs to the server web1"),
     ('web3 = ["192.0.2.333"]', "expected an IP address"),
-    ('web3 = ["web3.example.org"]', "expected an IP address"),
+    ('web3 = ["web3.example.org"]', 'a URL such as "https://web3.example.org/health"'),
     ('web3 = ["web"]', "expected an IP address"),
-    ('web3 = ["http://web3.example.org/"]', "found the host name web3.example.org"),
+    ('web3 = ["http://web3.example.org/"]', 'also set record = "CNAME"'),
     ('web3 = ["192.0.2.3", "192.0.2.3"]', "192.0.2.3 is listed twice"),
     ('web3 = [{ address = "192.0.2.3", priority = -1 }]', "priority"),
     ('web3 = [{ address = { inside = "10.0.0.3" } }]', "require a [provider.NAME] table"),
