@@ -79,8 +79,7 @@ def _fatal_message(error: BaseException, config: Config) -> str:
     unique_flag = Config.state_dir if config.raft is None else RaftConfig.address
     flags = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
     set_flags = [flag.name for flag in flags if config.by_flag.get(flag.name) != flag.default]
-    # The metrics port can only conflict if it was set explicitly; by default, dnslb picks a free
-    # port.
+    # The metrics port can only stop a start if it was set explicitly.
     if config.is_port_explicit and config.port:
         set_flags.append(Config.port.name)
     *names, last = [f"--{name}" for name in (Config.instance_id.name, unique_flag.name, *set_flags)]

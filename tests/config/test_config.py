@@ -100,7 +100,7 @@ def test_cfg_variable_selects_the_file_and_empty_variables_are_ignored(
 ) -> None:
     loader.file.write_text('election = "singleton"\ninstance-identifier = "two"\n')
     config = load_config([], {"CFG": str(loader.file), "PORT": "", "INSTANCE_ID": ""})
-    assert (config.instance_id, config.port, config.is_port_explicit) == ("two", 8080, False)
+    assert (config.instance_id, config.port, config.is_port_explicit) == ("two", 3649, False)
 
 
 def test_invalid_file_value_is_reported_even_if_a_flag_overrides_it(loader: ConfigLoader) -> None:

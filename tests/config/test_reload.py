@@ -24,7 +24,7 @@ def test_unchanged_configuration_needs_no_restart(loader: ConfigLoader) -> None:
         'drift = "hold"\nadopt-existing = true',
         "zone-sync-interval-upload = 5\nzone-sync-interval-download = 5",
         "debug = true",
-        "port = 8080",
+        "port = 3649",
     ],
 )
 def test_reloadable_changes_need_no_restart(loader: ConfigLoader, toml: str) -> None:

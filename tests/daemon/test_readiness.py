@@ -26,7 +26,7 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: s
         await endpoint_socket.bind(("127.0.0.1", 0))
         valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint_socket.getsockname()[1]}"]\n'
         path.write_text(f"{valid_toml}ttl = 0\n")
-        instance = Instance(replace(load_test_config(is_startup=True), is_port_explicit=False))
+        instance = Instance(replace(load_test_config(is_startup=True), port=0))
         path.write_text(valid_toml)
         async with trio.open_nursery() as nursery, httpx.AsyncClient(trust_env=False) as client:
             nursery.start_soon(instance.run)

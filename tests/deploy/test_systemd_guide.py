@@ -131,7 +131,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
     web_endpoints[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     for address in ADDRESSES_BY_MEMBER.values():
-        wait_for(partial(cluster_switch.probe_succeeds, address, 8080, "/metrics"))
+        wait_for(partial(cluster_switch.probe_succeeds, address, 3649, "/metrics"))
     restore_snapshot(hosts_by_name["fra-1"], [*hosts_by_name.values()])
     deployment.admin.close()
 

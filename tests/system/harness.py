@@ -138,6 +138,8 @@ class DaemonHarness:
     def start(self, *flags: str, release: Release | None = None) -> None:
         """Start the daemon, or that of an earlier ``release``, and wait until it responds."""
         start_process = Process if release is None else release.start
+        if "-port" not in flags and "\nport = " not in f"\n{self.config.read_text()}":
+            flags = (*flags, "-port", "0")  # Another test's daemon may have the default port.
         with (self.directory / "log").open("ab") as log:
             self.process = start_process("-cfg", str(self.config), *flags, stderr=log)
         self.wait(self._responds)

@@ -21,7 +21,6 @@ from dnslb.net.listeners import (
     PeerIdentity,
     UnixListener,
     bound_port,
-    join_address,
     open_tcp_listeners,
     open_unix_listener,
 )
@@ -34,8 +33,8 @@ class LocalListeners:
     """The metrics port and the control socket.
 
     They are opened first, so that nothing else starts if one is unavailable. If the default metrics
-    port is in use, a free port is chosen and a warning is logged; an explicitly configured port
-    that is in use is an error.
+    port is in use, dnslb runs without metrics, so that it still fails over and Prometheus reports
+    it as down; an explicitly configured port that is in use is an error.
     """
 
     def __init__(self, config: Config, counters: Counters, clock: Clock, *, fenced: bool) -> None:
@@ -44,7 +43,7 @@ class LocalListeners:
         self._metrics_listeners: list[trio.SocketListener] = []
         self._socket: UnixListener | None = None
         self._servers: list[HttpServer] = []
-        # What the control API reports about this instance. The port is 0 until it is open.
+        # What the control API reports about this instance. The port is 0 unless it is open.
         self.instance_info = InstanceInfo(
             instance_id=config.instance_id,
             version=__version__,
@@ -67,7 +66,8 @@ class LocalListeners:
         """Open the metrics port and the control socket. Raises `ListenError`."""
         config = self._config
         self._metrics_listeners = await self._open_metrics_port()
-        self.instance_info.port = bound_port(self._metrics_listeners[0])
+        if self._metrics_listeners:
+            self.instance_info.port = bound_port(self._metrics_listeners[0])
         self._socket = await open_unix_listener(config.control_socket, group=config.control_group)
 
     async def _open_metrics_port(self) -> list[trio.SocketListener]:
@@ -77,11 +77,9 @@ class LocalListeners:
         except ListenError as error:
             if config.is_port_explicit or not error.in_use:
                 raise
-            listeners = await open_tcp_listeners(0, config.listen)
-            address = join_address(config.listen, bound_port(listeners[0]))
-            message = "port %d is in use; serving metrics at http://%s/metrics instead"
-            log.warning(message, config.port, address)
-            return listeners
+            message = "port %d is in use, so dnslb serves no metrics; set port to a free one"
+            log.warning(message, config.port)
+            return []
 
     async def serve(
         self,

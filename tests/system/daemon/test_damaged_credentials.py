@@ -58,7 +58,7 @@ class IsolatedDaemon(DaemonHarness):
         command = f"command = \"sh -c 'cat >> {self._messages}'\""
         settings += f"\n{command}\n" if "to =" in settings else f"\nto = [{{ {command} }}]\n"
         self.config.write_text(
-            'election = "singleton"\nowner-id = "one"\nverify-servers = "off"\n'
+            'election = "singleton"\nowner-id = "one"\nverify-servers = "off"\nport = 0\n'
             f'state-dir = "{self.directory}/state"\ncontrol-socket = "{self.socket}"\n'
             f'{self.fill(settings)}[lb."api.example.org"]\nendpoints = ["tcp://127.0.0.1:8080"]\n'
         )
