@@ -1,6 +1,7 @@
 """``dnslb notify test``: sends a test alert and a heartbeat to the targets in ``[notify]``."""
 
 import os
+import shlex
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,10 +10,15 @@ lazy import trio
 
 from dnslb.advice.heartbeat import NO_HEARTBEAT_NOTE
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.labels import InvalidLabel, has_labels, parse_selector
+from dnslb.api.text import join_limited, plural
+from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import NOTIFY_TEST_PAGE
+from dnslb.cli.framework.options import RECEIVER_LABEL_FLAG
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.config.config import Config
 from dnslb.config.syntax.errors import describe_value
+from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.errors import DnslbError
 lazy from dnslb.cli.framework.async_runner import run_async
@@ -31,7 +37,9 @@ def run(argv: Sequence[str]) -> int:
     subcommand, *arguments = argv or [""]
     if subcommand != "test":
         raise DnslbError(f"expected notify test, {describe_value(subcommand)}\nusage: {USAGE}")
-    config = load_required_config(arguments, os.environ)
+    parsed = parse_arguments(arguments, (RECEIVER_LABEL_FLAG,), USAGE, defer_errors=True)
+    parsed.reject_unknown_flags()
+    config = load_required_config(parsed.daemon_flags, os.environ)
     notify_config = config.notify
     if notify_config is None:
         raise DnslbError(
@@ -40,30 +48,64 @@ def run(argv: Sequence[str]) -> int:
     for warning in notify_config.warnings:
         print(f"dnslb: warning: {warning}", file=sys.stderr)
 
+    label_text = ",".join(parsed[RECEIVER_LABEL_FLAG])
+    if label_text:
+        receivers = _receivers_for_labels(notify_config, label_text)
+    else:
+        receivers = [receiver for receiver in notify_config.receivers if not receiver.match]
     failures = []
-    for receiver, reason in run_async(
-        lambda: _test_receivers(config, notify_config.receivers)
-    ).items():
+    for receiver, reason in run_async(lambda: _test_receivers(config, receivers)).items():
         if reason is None:
-            print(f"{receiver} accepted a test alert and its resolution", flush=True)
+            print(f"{receiver.description} accepted a test alert and its resolution", flush=True)
         else:
             failures.append(reason)
-    if notify_config.heartbeat is not None:
-        url = notify_config.heartbeat.reveal()
-        if (reason := run_async(lambda: _send_heartbeat(url))) is not None:
-            failures.append(f"{notify_config.heartbeat_description} {reason}")
-        else:
-            print(
-                f"heartbeat sent to {notify_config.heartbeat_description}, which now expects "
-                "regular heartbeats; keep dnslb running, or it may raise an alert"
-            )
-    elif config.election == "singleton":
-        print(f"dnslb: note: {NO_HEARTBEAT_NOTE}", file=sys.stderr)
+    if not label_text:
+        failures += _test_heartbeat(config, notify_config)
+        _note_untested_receivers(notify_config)
     if failures:
         for reason in failures[:-1]:
             print(f"dnslb: notify test: {reason}", file=sys.stderr)
         raise DnslbError(f"notify test: {failures[-1]}")
     return 0
+
+
+def _receivers_for_labels(config: NotifyConfig, text: str) -> list[Receiver]:
+    """Return the receivers whose ``match`` the labels satisfy. Raises `DnslbError` if none does."""
+    try:
+        labels = parse_selector(text)
+    except InvalidLabel as error:
+        raise DnslbError(f"--label: {error}") from None
+    matched = [receiver for receiver in config.receivers if receiver.match]
+    if receivers := [r for r in matched if has_labels(labels.items(), parse_selector(r.match))]:
+        return receivers
+    matches = [*dict.fromkeys(receiver.match for receiver in matched)]
+    known_text = f"; the matches are {join_limited(matches, 5)}" if matches else ""
+    raise DnslbError(f"notify test: no receiver has a match for {text}{known_text}")
+
+
+def _note_untested_receivers(config: NotifyConfig) -> None:
+    if matches := [receiver.match for receiver in config.receivers if receiver.match]:
+        print(
+            f"dnslb: note: skipped {plural(len(matches), 'receiver')} with match; to test one, add "
+            f"its labels, such as --label {shlex.quote(matches[0])}",
+            file=sys.stderr,
+        )
+
+
+def _test_heartbeat(config: Config, notify_config: NotifyConfig) -> list[str]:
+    """Send a heartbeat if one is configured, and return its failure, if any."""
+    if notify_config.heartbeat is None:
+        if config.election == "singleton":
+            print(f"dnslb: note: {NO_HEARTBEAT_NOTE}", file=sys.stderr)
+        return []
+    url = notify_config.heartbeat.reveal()
+    if (reason := run_async(lambda: _send_heartbeat(url))) is not None:
+        return [f"{notify_config.heartbeat_description} {reason}"]
+    print(
+        f"heartbeat sent to {notify_config.heartbeat_description}, which now expects "
+        "regular heartbeats; keep dnslb running, or it may raise an alert"
+    )
+    return []
 
 
 async def _send_heartbeat(url: str) -> str | None:

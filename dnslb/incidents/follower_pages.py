@@ -2,7 +2,7 @@
 
 The leader's host may be the only one without a mail server, or without a route to the pager. The
 shared store shows which pages no receiver has accepted. If that lasts, each follower sends its
-receivers one copy, with the leader's ids, and later the resolution.
+receivers without ``match`` one copy, with the leader's ids, and later the resolution.
 
 A follower stores nothing, so the leader keeps retrying, and a follower that restarts sends its copy
 again. The page stays stored until the leader has delivered the resolution too, or has given up.

@@ -4,8 +4,11 @@ import math
 from collections.abc import Iterator, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 
+from msgspec import UNSET
+
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.incidents.matched.parts import MatchedParts
 from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Receipts
 from dnslb.incidents.relapses import Relapses
@@ -53,6 +56,11 @@ class AlertGroup:
     """The names whose failover it has reported as blocked, because all their health was unknown."""
     may_have_shared_id: bool = True
     """Whether its id may derive from its kind, which then must not change."""
+    parts: MatchedParts = field(init=False)
+    """What the receivers with ``match`` know of it."""
+
+    def __post_init__(self) -> None:
+        self.parts = MatchedParts(self.incident)
 
     @property
     def decisive_keys(self) -> list[AlertKey]:
@@ -116,6 +124,11 @@ class AlertGroup:
         self.undelivered.clear()
         self.inherited_unsent = ()
         self.update(unsent_alerts=())
+
+    def store_parts(self) -> None:
+        """Copy ``parts`` into the incident, which is what outlasts this process."""
+        if (matches := self.parts.stored or UNSET) != self.incident.matches:
+            self.update(matches=matches)
 
     def update(self, **changes: object) -> None:
         self.incident = replace(self.incident, **changes)  # type: ignore[arg-type]

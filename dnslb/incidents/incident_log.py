@@ -33,6 +33,8 @@ from dnslb.incidents.group import DOWN_NAME_KINDS, ESCALATION, AlertGroup
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.intake import Intake
 from dnslb.incidents.labels import label_of
+from dnslb.incidents.matched.audiences import Audiences
+from dnslb.incidents.matched.parts import IncidentFacts
 from dnslb.incidents.message_builder import MessageBuilder, remember_undelivered
 from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest, fires
@@ -121,6 +123,20 @@ class IncidentLog:
                 group.update(changed_wall=now.wall)
             remember_undelivered(group, self._problems, now)
 
+    def update_parts(self, audiences: Audiences, now: Now) -> None:
+        """Update what the receivers with ``match`` get. Call this after each `update`."""
+        for group in self._groups.values():
+            facts = IncidentFacts(
+                group.incident.id,
+                group.members,
+                self._problems,
+                self._group_by_key,
+                self._timers,
+                is_detecting=now.mono < group.detected_mono,
+            )
+            group.parts.update(facts, audiences, now)
+            group.store_parts()
+
     def _has_subsided(self, key: AlertKey, severity: Severity) -> bool:
         """Return whether a critical alert of an incident now fires only with a lower severity."""
         group = self._group_by_key.get(key)
@@ -166,6 +182,9 @@ class IncidentLog:
         if problems:
             self._restore(replace(incident, problems=problems), now.mono)
             self._groups[incident.id].receipts = Receipts(group.receipts.firing if group else {})
+            if group is not None:
+                self._groups[incident.id].parts.merge(group.parts)
+                self._groups[incident.id].store_parts()
 
     def has_receipts(self, incident_id: str) -> bool:
         """Return whether some receivers have more of an incident than the others."""
@@ -183,11 +202,13 @@ class IncidentLog:
             self._restore(replace(incident, problems=problems), now.mono)
             self._groups[incident.id].receipts = Receipts(dict(receipts))
 
-    def incidents_known_to(self, receiver_id: int) -> Iterator[Incident]:
+    def incidents_known_to(self, recipient: Recipient) -> Iterator[Incident]:
         """Yield the incidents whose resolution a receiver lacks, with its own delivery state."""
         for group in self._groups.values():
-            if receiver_id not in group.receipts.resolved_ids:
-                yield group.receipts.as_known_to(receiver_id, group.incident)
+            if recipient.match:
+                yield from filter(None, [group.parts.known_to(recipient)])
+            elif recipient.id not in group.receipts.resolved_ids:
+                yield group.receipts.as_known_to(recipient.id, group.incident)
 
     def continue_incident(self, incident: Incident, now: Now) -> None:
         """Continue another log's incident with its undelivered messages, as after a restart."""
@@ -606,7 +627,10 @@ class IncidentLog:
         self, now: Now, remind_s: float | None = None, recipient: Recipient = SOLE_RECIPIENT
     ) -> Iterator[Notification]:
         """Yield a receiver's due notifications, until each is reported to `record_delivery`."""
-        for incident in self.incidents_known_to(recipient.id):
+        for incident in self.incidents_known_to(recipient):
+            if recipient.match:
+                yield from self._groups[incident.id].parts.due_messages(now, remind_s, recipient)
+                continue
             builder = MessageBuilder(self._groups[incident.id], self._problems, self._group_by_key)
             if (message := builder.due_message(incident, now, remind_s, recipient)) is not None:
                 yield message
@@ -614,6 +638,10 @@ class IncidentLog:
     def record_delivery(self, message: Notification, now: Now) -> None:
         """Record a delivery. The incident may have changed while it was in progress."""
         if (group := self._groups.get(message.incident.id)) is None:
+            return
+        if message.recipient.match:
+            group.parts.record_delivery(message, now)
+            group.store_parts()
             return
         receipts = group.receipts
         sent = message.incident
@@ -630,7 +658,7 @@ class IncidentLog:
         self._settle(group, message.recipient.all_ids)
 
     def settle_deliveries(self, receiver_ids: frozenset[int]) -> None:
-        """Stop waiting for the receivers that are no longer among ``receiver_ids``."""
+        """Wait only for ``receiver_ids``, which are the present receivers without ``match``."""
         if not receiver_ids:
             return
         for group in list(self._groups.values()):
@@ -642,7 +670,7 @@ class IncidentLog:
         group.incident = group.receipts.settle(group.incident, receiver_ids)
         if was_unsent and not group.incident.unsent:
             group.forget_undelivered()
-        if receiver_ids <= group.receipts.resolved_ids:
+        if receiver_ids <= group.receipts.resolved_ids and not group.incident.matches:
             self.forget_incident(group.incident.id)
 
 

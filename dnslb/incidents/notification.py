@@ -61,7 +61,8 @@ class Notification:
         one = self.incident
         state = f"{self.state}, worsened" if one.has_worsened else self.state
         severity = "critical" if self.is_late_page else one.severity
-        return f"{one.id}-{digest(state, severity, one.since_wall, one.sent_wall)}"
+        match = (self.recipient.match,) if self.recipient.match else ()
+        return f"{one.id}-{digest(state, severity, one.since_wall, one.sent_wall, *match)}"
 
     @property
     def others_suffix(self) -> str:

@@ -77,6 +77,10 @@ class Problem(NamedTuple):
     """For a name that keeps going down, when the first of those failures began."""
     has_never_passed: bool = False
     """Whether it is a failover that is blocked because its failed addresses have never passed."""
+    names: tuple[str, ...] = ()
+    """The load balancers that its own alert is about, which decide who gets it."""
+    since_wall: float = 0.0
+    """When its own alert began; ``alert`` may be older."""
 
     @property
     def severity(self) -> Severity:
@@ -289,7 +293,17 @@ class _ProblemBuilder:
         entry = entry_of(alert.kind)
         if alert.severity == "critical" and entry.scope == "all" and entry.stops_failover:
             problem = problem._replace(suspects=self._suspects)
-        return problem._replace(harm=harm, is_blocking=self._is_blocking(alert))
+        return problem._replace(
+            harm=harm,
+            is_blocking=self._is_blocking(alert),
+            names=self._names(alert),
+            since_wall=alert.since_wall,
+        )
+
+    def _names(self, alert: StatusAlert) -> tuple[str, ...]:
+        if alert.facts.affected_names or entry_of(alert.kind).scope not in ("name", "change"):
+            return alert.facts.affected_names
+        return (self._key(alert).name,)
 
     def _continued_problems(self, view: LoadBalancerView) -> Iterator[AlertKey]:
         """Yield the problems that a name's unknown health may have replaced, or keeps it out of."""

@@ -20,7 +20,9 @@ class Recipient(NamedTuple):
 
     id: int
     all_ids: frozenset[int]
-    """The ids of all configured receivers."""
+    """The ids of all configured receivers that have the same ``match``."""
+    match: str = ""
+    """The labels that it selects, such as ``customer=acme``; "" if it gets every incident."""
 
 
 SOLE_RECIPIENT = Recipient(0, frozenset({0}))

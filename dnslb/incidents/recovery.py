@@ -78,6 +78,9 @@ class RecoveryTimers:
     def __getitem__(self, key: AlertKey) -> RecoveryTimer:
         return self._timers[key]
 
+    def get(self, key: AlertKey) -> RecoveryTimer | None:
+        return self._timers.get(key)
+
     def watch(self, key: AlertKey, problem: Problem) -> None:
         """Start the timer of a firing alert, unless it has one."""
         timer = RecoveryTimer(self._updated_mono, has_fired=True, addresses=problem.addresses)

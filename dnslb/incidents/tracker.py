@@ -49,6 +49,7 @@ from dnslb.incidents.cluster_incidents import ClusterIncidents
 from dnslb.incidents.follower_pages import FollowerPages
 from dnslb.incidents.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.incidents.incident_log import IncidentLog
+from dnslb.incidents.matched.audiences import NO_AUDIENCES, Audiences
 from dnslb.incidents.notification import Notification
 from dnslb.incidents.old_failures import OldFailures
 from dnslb.incidents.outage_waits import EXTRA_WAIT_S, OutageWaits
@@ -174,6 +175,7 @@ class IncidentTracker:
         has_unknown_names: bool = False,
         is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
         results: WebsiteResults = NO_RESULTS,
+        audiences: Audiences = NO_AUDIENCES,
     ) -> None:
         """Update both logs, once a second. ``can_send`` is whether notifications are configured."""
         self._firing_kinds = {key.kind for key in problems}
@@ -206,6 +208,8 @@ class IncidentTracker:
         )
         if self.shared_log is not None:
             self.shared_log.update(problems, now, own_keys.__contains__, is_unknown, results)
+        for log in self.logs:
+            log.update_parts(audiences, now)
         if not can_send:
             self._forget_resolved_incidents()
         self._hand_over(now, can_send=can_send, has_lasting_leader=has_lasting_leader)
@@ -295,10 +299,12 @@ class IncidentTracker:
         for log in self.logs:
             for message in log.due_messages(now, remind_s, recipient):
                 is_copy = log is self.own and message.incident.id in self._handed_over_ids
-                if message.incident.unsent or not is_copy:
+                # The cluster's copy has taken over the undelivered parts too.
+                if not is_copy or (message.incident.unsent and not recipient.match):
                     yield log, message
-        for message in self._follower_pages.due_messages(now, recipient):
-            yield self._follower_pages, message
+        if not recipient.match:
+            for message in self._follower_pages.due_messages(now, recipient):
+                yield self._follower_pages, message
 
     def record_delivery(self, log: MessageSource, message: Notification, now: Now) -> None:
         """Record a delivery from ``log``, which may be that of a term that has ended meanwhile.
@@ -307,6 +313,10 @@ class IncidentTracker:
         """
         if isinstance(log, FollowerPages):
             log.record_delivery(message)
+            return
+        if message.recipient.match:  # Each copy of a part ignores a message that it has outgrown.
+            self.own.record_delivery(message, now)
+            self.cluster.record_delivery(message, now)
             return
         state = self.states().get(message.incident.id)
         was_stranded = log is not self.shared_log and state in _OWN_LOG_ONLY
@@ -321,12 +331,12 @@ class IncidentTracker:
             for covered in _covered_messages(message, self.own.incidents):
                 self.own.record_delivery(covered, now)
 
-    def orphaned_incidents(self, receiver_id: int = SOLE_RECIPIENT.id) -> list[Incident]:
+    def orphaned_incidents(self, recipient: Recipient = SOLE_RECIPIENT) -> list[Incident]:
         """Return a receiver's incidents that a replica must resolve before it stops for good."""
         states = self.states()
-        known = self.own.incidents_known_to(receiver_id)
-        sent = (incident for incident in known if incident.sent_wall or not incident.unsent)
-        return [incident for incident in sent if self._is_orphaned(incident, states[incident.id])]
+        orphan_ids = {i.id for i in self.own.incidents if self._is_orphaned(i, states[i.id])}
+        known = self.own.incidents_known_to(recipient)
+        return [i for i in known if i.id in orphan_ids and (i.sent_wall or not i.unsent)]
 
     def _is_orphaned(self, incident: Incident, state: IncidentState) -> bool:
         """Return whether an incident ends with this instance, and no other would resolve it.

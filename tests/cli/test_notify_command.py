@@ -82,3 +82,21 @@ def test_each_receivers_result_is_reported(tmp_path, monkeypatch, capsys):
     ]
     assert [text.split(":")[0] for text in services.texts("Discord")] == ["warning", "resolved"]
     assert (len(services.posts["PagerDuty"]), services.open_incidents) == (3, set())
+
+
+def test_receivers_with_match_are_tested_only_by_label(tmp_path, capsys):
+    calls = tmp_path / "calls"
+    entries = (
+        f'{{ command = "sh {tmp_path}/script {name}", match = {{ customer = "{name}" }} }}'
+        for name in ("acme", "globex")
+    )
+    script = f'cat >/dev/null; echo "${{1:-ops}}" >> {calls}'
+    assert run_notify_test(tmp_path, script, f"to = [{', '.join(entries)}]") == 0
+    assert "skipped 2 receivers with match" in capsys.readouterr().err
+    argv = ["test", "--config", str(tmp_path / "dnslb.toml"), "--label"]
+    assert notify_command.run([*argv, "customer=acme"]) == 0
+    assert calls.read_text().split() == ["ops", "ops", "acme", "acme"]
+    with pytest.raises(DnslbError, match="the matches are customer=acme, customer=globex"):
+        notify_command.run([*argv, "customer=nobody"])
+    with pytest.raises(DnslbError, match="expected KEY=VALUE"):
+        notify_command.run([*argv, "acme"])

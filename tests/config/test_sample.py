@@ -45,7 +45,7 @@ def load_on_prepared_host(loader: ConfigLoader, text: str) -> Config:
 
 def test_sample_is_short() -> None:
     lines = SAMPLE.splitlines()
-    assert len(lines) <= 74
+    assert len(lines) <= 76
     assert max(map(len, lines)) <= 100
 
 
@@ -62,7 +62,7 @@ def test_sample_shows_status_codes_required_https_and_a_cname() -> None:
 
 
 def test_every_alternative_is_found() -> None:
-    assert len(ALTERNATIVES) == 9
+    assert len(ALTERNATIVES) == 11
 
 
 @pytest.mark.slow

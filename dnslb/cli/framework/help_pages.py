@@ -291,12 +291,16 @@ FENCE_RESET_PAGE = HelpPage(
 )
 NOTIFY_TEST_PAGE = HelpPage(
     "notify test",
-    "--config FILE",
+    "--config FILE [--label KEY=VALUE]",
     "send a test alert",
     "Send a test alert and its resolution to each receiver in [notify], and call the heartbeat "
-    "URL if there is one. Prints each result, and exits with 0 if all of them were accepted.",
-    ("dnslb notify test --config dnslb.toml",),
-    (options.CONFIG,),
+    "URL if there is one. Prints each result, and exits with 0 if all of them were accepted. "
+    "Receivers with match are tested only with --label.",
+    (
+        "dnslb notify test --config dnslb.toml",
+        "dnslb notify test --config dnslb.toml --label customer=acme",
+    ),
+    (options.CONFIG, options.RECEIVER_LABEL_FLAG),
     takes_daemon_flags=True,
 )
 CONFIG_PAGE = HelpPage(

@@ -42,6 +42,9 @@ def _repeatable_option(name: str, placeholder: str, help_text: str) -> Flag[tupl
 
 CONFIG = _path_option("cfg", "FILE", "the configuration file of the daemon")
 """The --config flag, declared here only for the help pages; `load_config` parses it."""
+RECEIVER_LABEL_FLAG = _repeatable_option(
+    "label", "KEY=VALUE", "test only the receivers whose match selects a name with these labels"
+)
 JSON_FLAG = _switch_option("json", "print the result as JSON")
 
 # Options of `init` and `config convert`.

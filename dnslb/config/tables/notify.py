@@ -2,10 +2,11 @@
 
 import re
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
+from dnslb.api.labels import has_labels, parse_selector
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import URL
 from dnslb.config.syntax.toml import FromFile
@@ -18,9 +19,15 @@ from dnslb.config.tables.http_options import (
     secrets_in_headers,
     world_readable_files,
 )
-from dnslb.config.tables.receivers import RECEIVERS_MAX, Receiver, read_receivers
+from dnslb.config.tables.receivers import (
+    MATCHED_RECEIVERS_MAX,
+    RECEIVERS_MAX,
+    Receiver,
+    read_receivers,
+)
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue, Problem
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
@@ -30,6 +37,10 @@ KEY_BYTES_MAX = 64
 """The signing key lengths that the Standard Webhooks specification allows."""
 _KEY_PREFIX = "whsec_"
 _MESSAGE_KEYS = ("installation", "manual-url", "remind-every", "failovers")
+_MISSING_RECEIVER_TEXT = (
+    "is missing, so nobody would get the alerts about other names or about dnslb itself; "
+    "add one to the list"
+)
 _URL = re.compile(
     r"([A-Za-z]+://)([\w.~!$&'()*+,;=:%-]*@)?([^/?#@\s]+)([/?][\x21\x22\x24-\x7e]*)?", re.ASCII
 )
@@ -80,7 +91,7 @@ class NotifyConfig:
     @property
     def receiver_description(self) -> str | None:
         """A description of the receivers that is safe to log."""
-        return ", ".join(map(str, self.receivers)) or None
+        return ", ".join(receiver.description for receiver in self.receivers) or None
 
     @property
     def heartbeat_description(self) -> str | None:
@@ -126,15 +137,9 @@ def read_notify_table(
     other_keys = {key: value for key, value in table.items() if key != "to"}
     settings = read_keys(other_keys, NOTIFY_KEYS, origin, environ, problems)
     if "to" in table:
-        entries = table["to"] if isinstance(table["to"], list) else [table["to"]]
-        if (count := len(entries) + ("command" in table or "webhook" in table)) > RECEIVERS_MAX:
-            problems.error(
-                origin.where("to"), f"{count} receivers exceed the limit of {RECEIVERS_MAX}"
-            )
+        if (to := _read_to(table, origin, environ, problems, is_startup=is_startup)) is None:
             return None
-        settings["to"] = read_receivers(
-            entries, origin.child("to"), environ, problems, is_startup=is_startup
-        )
+        settings["to"] = to
     header_flag = NotifyKeys.webhook_headers
     if header_flag.field_name in settings:
         with problems.recording_errors(origin, header_flag.key):
@@ -163,6 +168,53 @@ def read_notify_table(
         return None
     _check_destinations(config, table, origin, problems)
     return config
+
+
+def _read_to(
+    table: Mapping[str, object],
+    origin: FromFile,
+    environ: Mapping[str, str],
+    problems: ProblemCollector,
+    *,
+    is_startup: bool,
+) -> tuple[Receiver, ...] | None:
+    """Parse the list ``to``, or record an error and return None."""
+    entries = table["to"] if isinstance(table["to"], list) else [table["to"]]
+    has_own_receiver = "command" in table or "webhook" in table
+    matched_count = sum(isinstance(entry, dict) and "match" in entry for entry in entries)
+    for count, limit, noun in (
+        (len(entries) + has_own_receiver - matched_count, RECEIVERS_MAX, "receivers"),
+        (matched_count, MATCHED_RECEIVERS_MAX, "receivers with match"),
+    ):
+        if count > limit:
+            problems.error(origin.where("to"), f"{count} {noun} exceed the limit of {limit}")
+            return None
+    to = read_receivers(entries, origin.child("to"), environ, problems, is_startup=is_startup)
+    if not to or has_own_receiver or not all(receiver.match for receiver in to):
+        return to
+    if not is_startup:
+        problems.error(origin.where("to"), f"a receiver without match {_MISSING_RECEIVER_TEXT}")
+        return None
+    # Failover must start anyway. This receiver accepts no page, which suspends the heartbeat.
+    problems.warn(origin.where("to"), f"a receiver without match {_MISSING_RECEIVER_TEXT}")
+    return (*to, Receiver(len(to) + 1, "without match", error=_MISSING_RECEIVER_TEXT))
+
+
+def warn_of_unused_matches(
+    config: NotifyConfig,
+    loadbalancers: Sequence[LoadBalancer],
+    origin: FromFile,
+    problems: ProblemCollector,
+) -> None:
+    """Warn of each receiver whose ``match`` selects no name and no ``[discover]`` table."""
+    label_sets = {lb.labels for lb in loadbalancers}
+    for receiver in (receiver for receiver in config.to if receiver.match):
+        selector = parse_selector(receiver.match)
+        if not any(has_labels(labels, selector) for labels in label_sets):
+            problems.warn(
+                origin.child("to").where(receiver.position - 1),
+                f"no name has the labels {receiver.match}, so {receiver} gets no messages",
+            )
 
 
 def _check_destinations(

@@ -4,17 +4,21 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.api.alert_entry import Severity
+from dnslb.api.labels import format_labels
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import SECRET, ValueReader
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
+from dnslb.config.tables.labels import read_labels
 from dnslb.config.tables.table_keys import RECEIVER_KEYS, read_keys
-from dnslb.errors import LocalError
+from dnslb.errors import InvalidValue, LocalError
 from dnslb.net.messaging.services import PAGERDUTY, service_name
 from dnslb.net.system.programs import is_misplaced_url, not_executable_reason
 lazy from dnslb.net.messaging.client import validate_urls
 
 RECEIVERS_MAX = 20
+MATCHED_RECEIVERS_MAX = 100
+"""The limit for the receivers with ``match``, which do not count towards `RECEIVERS_MAX`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +34,8 @@ class Receiver:
     """An Apprise URL, or at position 0 that of the webhook."""
     severity: Severity = "info"
     """The lowest severity that it gets."""
+    match: str = ""
+    """The labels of its names, such as ``customer=acme``; "" if it gets every incident."""
     error: str = ""
     """Why its entry is unusable, worded to follow its name. Only a starting daemon accepts that."""
 
@@ -43,15 +49,26 @@ class Receiver:
 
     @property
     def destination(self) -> object:
-        """What identifies it across reloads, even if it moves or its secret file is rotated."""
+        """Where it sends to. That stays the same if it moves, or its secret file is rotated."""
         return self.command if self.url is None else self.url.file or self.url
 
+    @property
+    def identity(self) -> object:
+        """What identifies it across reloads. With another ``match``, it is another receiver."""
+        return self.destination, self.match
 
-def url_receiver(position: int, url: Secret, severity: Severity = "info") -> Receiver:
+    @property
+    def description(self) -> str:
+        return f"{self} for {self.match}" if self.match else str(self)
+
+
+def url_receiver(
+    position: int, url: Secret, severity: Severity = "info", match: str = ""
+) -> Receiver:
     service = service_name(url.reveal().strip())
     if service == PAGERDUTY.name and severity == "info":
         severity = "warning"  # A failover is never resolved, so it must not open an incident.
-    return Receiver(position, service, url=url, severity=severity)
+    return Receiver(position, service, url=url, severity=severity, match=match)
 
 
 def read_receivers(
@@ -67,10 +84,17 @@ def read_receivers(
     With ``is_startup``, nothing about a receiver may prevent or delay failover. An invalid entry
     then becomes a receiver with an ``error``, and the notifier checks the URLs later.
     """
-    receivers = []
+    receivers: list[Receiver] = []
     for index, entry in enumerate(entries):
         error_count = problems.error_count
         receiver = _read_receiver(index + 1, entry, origin.child(index), environ, problems)
+        if receiver is not None and (twin := _find_twin(receiver, receivers)) is not None:
+            problems.error(
+                origin.where(index),
+                f"has the same destination as {twin} but another match, so a resolution for one "
+                "would close the other's incident; keep one, and give its names a common label",
+            )
+            receiver = None if receiver.match else receiver
         errors = problems.pop_errors_after(error_count) if is_startup else ()
         for error in errors:
             problems.warn(error.place, error.sentence)
@@ -103,7 +127,15 @@ def _read_receiver(
     if not isinstance(entry, dict) or ("url" in entry) == ("command" in entry):
         problems.error(origin.where(), "expected a URL, or a table with either url or command")
         return None
-    settings = read_keys(entry, RECEIVER_KEYS, origin, environ, problems)
+    other_keys = {key: value for key, value in entry.items() if key != "match"}
+    settings = read_keys(other_keys, RECEIVER_KEYS, origin, environ, problems)
+    if "match" in entry:
+        with problems.recording_errors(origin, "match"):
+            settings["match"] = _read_match(entry["match"])
+    # If the match is invalid or misspelled, sending everything would disclose the other names.
+    has_table = any(isinstance(value, dict) for value in entry.values())
+    if "match" not in settings and ("match" in entry or has_table):
+        return None
     if "url" in settings:
         return url_receiver(position, **settings)
     if "command" not in settings:
@@ -115,6 +147,18 @@ def _read_receiver(
     if (reason := not_executable_reason(program)) is not None:
         problems.warn(origin.where("command"), reason)
     return Receiver(position, f"command {program}", **settings)
+
+
+def _read_match(table: object) -> str:
+    if not (labels := read_labels(table)):
+        raise InvalidValue("has no label; to send every incident to this receiver, remove match")
+    return format_labels(dict(labels))
+
+
+def _find_twin(receiver: Receiver, others: Iterable[Receiver]) -> Receiver | None:
+    """Return a receiver that would get other parts of an incident at the same destination."""
+    twins = (one for one in others if one.destination == receiver.destination)
+    return next((one for one in twins if one.match != receiver.match), None)
 
 
 def check_urls(

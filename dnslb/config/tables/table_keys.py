@@ -460,7 +460,7 @@ class NameKeys:
     labels = LbKey(
         "labels",
         LABELS_KIND,
-        "[labels](#labels) by which `dnslbctl names` selects names",
+        "[labels](#labels) by which commands and receivers select names",
         "none",
         cname=Cname.APPLIES,
     )
@@ -551,6 +551,13 @@ class ReceiverKeys:
     command = Flag[Any]("command", NotifyKeys.command.kind, None, "the command to run instead")
     severity = Flag[Any](
         "severity", choice("info", "warning", "critical"), "info", "the lowest severity to send"
+    )
+    match = Flag[Any](
+        "match",
+        LABELS_KIND,
+        None,
+        "send only what concerns the [names with these labels]"
+        "(../operations/alerting.md#receivers-for-some-names)",
     )
 
 
@@ -665,7 +672,7 @@ _KEYS_BY_TABLE: dict[str, Iterable[str]] = {
     'a table [discover."DOMAIN"]': DISCOVER_KEYS,
     "[guard]": GUARD_KEYS,
     "[notify]": NOTIFY_KEYS,
-    "a receiver, such as to = [{ url = URL, ... }] in [notify]": ("severity",),
+    "a receiver, such as to = [{ url = URL, ... }] in [notify]": ("severity", "match"),
     "an endpoint, such as { monitor = URL, ... }": ENDPOINT_KEYS,
 }
 

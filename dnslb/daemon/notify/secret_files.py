@@ -62,7 +62,7 @@ def _reread_service(receiver: Receiver) -> Receiver:
     if url == receiver.url:
         return receiver
     mask_secret(url.reveal())
-    new_receiver = url_receiver(receiver.position, url, receiver.severity)
+    new_receiver = url_receiver(receiver.position, url, receiver.severity, receiver.match)
     for _, reason in check_urls([new_receiver]):
         raise InvalidValue(f"{url.file}: {new_receiver} {reason}")
     return new_receiver

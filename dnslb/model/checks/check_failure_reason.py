@@ -138,6 +138,16 @@ class Reason(NamedTuple):
         """Whether a rate limit may cause this. nginx's ``limit_req`` returns 503 by default."""
         return self.status in (429, 503)
 
+    def without_quotations(self) -> Reason:
+        """Return this failure without any text from the server, which may name other websites."""
+        if self.kind in ("status", "external-redirect"):
+            return Reason("status", status=self.status)
+        text = _REASON_TEXTS[self.kind]
+        if text.endswith(": "):
+            return Reason("other", text.removesuffix(": "))
+        is_complete = text and not text.endswith(" ")
+        return Reason(self.kind) if is_complete else Reason("other", "the check failed")
+
     def sanitized(self, length_max: int = MESSAGE_LENGTH_MAX) -> Reason:
         """Return this reason with printable texts of at most ``length_max`` characters in all.
 

@@ -98,3 +98,64 @@ def test_worker_that_fails_is_only_a_warning(loader: ConfigLoader, monkeypatch):
     monkeypatch.setattr(client, "_WORKER_ARGV", ("sh", "-c", "cat >&2; exit 3"))
     warnings = loader.warnings('[notify]\nto = ["env:URL"]', environ={"URL": f"ntfy://{SECRET}"})
     assert warnings[-1].endswith("the URLs were not checked, because Apprise exited with 3")
+
+
+ACME_NAME = '[lb."a.example"]\nendpoints = ["tcp://192.0.2.1:80"]\nlabels = { customer = "acme" }\n'
+ACME_RECEIVER = '{ command = "true acme", match = { customer = "acme" } }'
+
+
+def load_at_startup(loader: ConfigLoader):
+    return load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
+
+
+def test_match_is_described_and_has_its_own_limit(loader: ConfigLoader):
+    table = f'{ACME_NAME}[notify]\ncommand = "true"\nto = [%s]'
+    config = loader.load(table % ACME_RECEIVER)
+    assert config.notify.receiver_description == (
+        "the command true, receiver 1 (command true) for customer=acme"
+    )
+    assert not config.notify.warnings
+    assert loader.problems(table % ",".join([ACME_RECEIVER] * 100)) == []
+    (problem,) = loader.problems(table % ",".join([ACME_RECEIVER] * 101))
+    assert problem.endswith("101 receivers with match exceed the limit of 100")
+
+
+def test_receiver_without_match_is_required_but_cannot_prevent_a_start(loader: ConfigLoader):
+    (problem,) = loader.problems(f"{ACME_NAME}[notify]\nto = [{ACME_RECEIVER}]")
+    assert "notify.to: a receiver without match is missing" in problem
+    matched, missing = load_at_startup(loader).notify.receivers
+    assert (matched.match, matched.error) == ("customer=acme", "")
+    assert not missing.match
+    assert missing.error.startswith("is missing")
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("match = {}", "has no label"),
+        ('match = "customer=acme"', "expected a table such as"),
+        ("match = { customer = 1 }", "expected a string for label"),
+        ('mach = { customer = "acme" }', "did you mean match?"),
+        ('labels = { customer = "acme" }', "unknown key"),
+    ],
+)
+def test_receiver_with_a_broken_match_gets_nothing(loader: ConfigLoader, setting, message):
+    entries = f'{{ command = "true" }}, {{ command = "true acme", {setting} }}'
+    (problem,) = loader.problems(f"{ACME_NAME}[notify]\nto = [{entries}]")
+    assert message in problem
+    _, broken = load_at_startup(loader).notify.receivers
+    assert (broken.command, bool(broken.error)) == ((), True)
+
+
+def test_destination_cannot_have_two_matches(loader: ConfigLoader):
+    entries = f'{{ command = "true acme" }}, {ACME_RECEIVER}'
+    (problem,) = loader.problems(f"{ACME_NAME}[notify]\nto = [{entries}]")
+    assert "has the same destination as receiver 1 (command true) but another match" in problem
+
+
+def test_match_that_selects_no_name_is_a_warning(loader: ConfigLoader):
+    toml = f'[notify]\ncommand = "true"\nto = [{ACME_RECEIVER}]\n'
+    (warning,) = loader.load(toml + ACME_NAME.replace("acme", "Acme")).notify.warnings
+    assert "no name has the labels customer=acme, so receiver 1" in str(warning)
+    table = '[discover."b.example"]\nfrom = ["/teams.yml"]\nlabels = { customer = "acme" }\n'
+    assert not loader.load(toml + table).notify.warnings

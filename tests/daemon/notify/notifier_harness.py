@@ -24,6 +24,7 @@ from dnslb.errors import StoreError
 from dnslb.incidents.notification import Notification
 from dnslb.model.state.notifier_state import NotifierState
 from dnslb.model.state.stored_state import State, StateChange
+from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
 from tests.fake_clock import FakeClock
@@ -94,6 +95,7 @@ class NotifierHarness:
         local_store: FakeLocalStore,
         is_leader: bool,
         config: NotifyConfig | None,
+        clock: Clock | None = None,
     ) -> None:
         self.is_leader = is_leader
         self.term = 1
@@ -104,7 +106,7 @@ class NotifierHarness:
         self.retry_after_s = 0.0
         self.notifications: list[str] = []
         self.inboxes: dict[str, Inbox] = defaultdict(Inbox)
-        clock = FakeClock()
+        clock = clock or FakeClock()
         self.status = Watchable(empty_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._publish_status)
         coordinator = Coordinator(None, store, None, SimpleNamespace(view=lambda: self))
