@@ -13,7 +13,7 @@ COMMAND_GROUPS = (
         "inspect",
         (
             *("status", "names", "servers", "endpoints", "why", "probe", "changes", "incidents"),
-            *("events", "availability", "overrides", "members", "console"),
+            *("report", "events", "availability", "overrides", "members", "console"),
         ),
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),

@@ -12,7 +12,7 @@ _NAVIGATION_KEYS = (
     ("enter", "show details; on an alert, go to its subject"),
     ("w", "explain this name's DNS records, or this server"),
     ("b", "switch between servers, names and endpoints"),
-    ("i  u", "incidents and their timelines; uptime of each server"),
+    ("i  o  u", "incidents; outage report; uptime of each server"),
     ("/  esc", "filter (all words must match); clear the filter"),
     ("s", "change the sort order (or click a heading)"),
     ("left right", "collapse or expand a load balancer or a folded row"),

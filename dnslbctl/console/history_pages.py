@@ -1,4 +1,4 @@
-"""Opens the pages about the past: incidents, their timelines, and the servers' uptime."""
+"""Opens the pages about the past: incidents, their timelines, outages, and the servers' uptime."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -13,9 +13,10 @@ from dnslbctl.console.panes import details
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.incidents import IncidentsScreen
 from dnslbctl.console.screens.page import TextPageScreen
-from dnslbctl.console.screens.uptime import UptimeScreen
+from dnslbctl.console.screens.uptime import ReportScreen, UptimeScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.render.incidents import timeline_page
+from dnslbctl.render.report import report_page
 from dnslbctl.render.server_availability import server_availability_page
 from dnslbctl.text.output import Terminal, paragraph, record_value, sanitize
 
@@ -63,6 +64,13 @@ class HistoryPages:
         await self._app.push_screen(
             TextPageScreen(title, fetch_page, is_wide=True, fetch_expanded=fetch_expanded)
         )
+
+    async def action_report(self) -> None:
+        async def fetch_page(since: str, width: int) -> Text:
+            reply = await self._connection.get(f"/report{query(since=since)}")
+            return self._render(reply, partial(report_page, should_fold=True), width)
+
+        await self._app.push_screen(ReportScreen("$ dnslbctl report --since", fetch_page))
 
     async def action_uptime(self) -> None:
         title = "$ dnslbctl availability --by server --since"

@@ -116,6 +116,11 @@ def _fold[T](
     return _in_item_order(assignments)
 
 
+def fold_occurrences[T](items: Iterable[T], describe: Callable[[T], Occurrence]) -> list[Fold[T]]:
+    """Group the items that have the same effect at about the same time."""
+    return _fold(items, describe, None)
+
+
 def _in_item_order[T](assignments: Iterable[tuple[T, Fold[T] | None]]) -> list[Fold[T]]:
     """Return each group at its first item, and a fold of its own for every other item."""
     folds = []

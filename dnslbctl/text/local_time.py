@@ -27,6 +27,6 @@ def read_local(text: str, now_wall: float) -> str:
         if moment.timestamp() > now_wall:
             moment -= timedelta(days=1)
         return to_time(moment.timestamp())
-    if re.fullmatch(rf"\d{{4}}-\d\d-\d\d[Tt ]{_TIME_OF_DAY}", text):
+    if re.fullmatch(rf"\d{{4}}-\d\d-\d\d([Tt ]{_TIME_OF_DAY})?", text):
         return to_time(datetime.fromisoformat(text).timestamp())
     return text

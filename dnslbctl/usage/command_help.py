@@ -99,6 +99,17 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         "events 192.0.2.7 --since 02:00 --until 04:00 --local",
         "events -f",
     ),
+    "report": (
+        (
+            "It covers up to 13 months. A name is partly down while a failed address stays in DNS "
+            "for over 30 s, which does not lower its uptime. Planned downtime and time without "
+            "data count as neither up nor down. A SERVER or --by server also lists the failures "
+            f"that were failed over. {_PARTIAL_NAME_HELP}"
+        ),
+        "report",
+        "report --by server --since 30d",
+        "report --label customer=acme --since 2027-01-01 --until 2027-02-01 --csv",
+    ),
     "availability": (
         (
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
@@ -106,6 +117,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "TIME TO WITHDRAW is the median and the maximum time from an endpoint being marked "
             "down until the provider accepted its withdrawal. A SERVER or --by server reports on "
             "servers, worst first: PARTLY is the time when only some of their checks failed. "
+            "On a terminal, endpoints are listed only for a single name, or with --expand. "
             f"{_PARTIAL_NAME_HELP}"
         ),
         "availability www --since 24h",

@@ -12,6 +12,7 @@ all names are in one zone. With --zones, each has its own. --rows selects groups
     drain      draining and clearing a server, in all names and in one
     queries    the commands that show the current state
     history    the commands that read the journal, for all names and for one
+    year       the outage report, after a year with a server failure each week
     routes     the HTTP routes, without a client process
     console    starting the console, leaving it open, and pressing its keys
     plan       a plan without changes, and checking the provider

@@ -80,7 +80,7 @@ class ReportQuery(NamedTuple):
                 raise HistoryUnavailable(f"no name matches {label_text}; see dnslbctl names")
         if self.kind == "name":
             return names
-        used = {address for name in names for address in views[name].addresses}
+        used = {view.endpoint.address for name in names for view in views[name].endpoints}
         return {server_of(address, status.server_by_address) for address in used}
 
 

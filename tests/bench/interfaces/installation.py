@@ -84,6 +84,10 @@ class Installation:
     def config_file(self, member: MemberHost) -> Path:
         return self._directory / f"{member.name}.toml"
 
+    def state_directories(self) -> list[Path]:
+        """Return each member's state directory, once it has started."""
+        return [journal.parent for journal in self._directory.glob("state/**/journal")]
+
     def write_configs(self, name_count: int) -> None:
         shared = {
             "provider": "file",

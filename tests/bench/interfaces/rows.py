@@ -8,10 +8,13 @@ from functools import partial
 from http.client import HTTPConnection
 
 from dnslb.api.codec import encode, to_time
+from dnslb.journal.outages.store import DIRECTORY as OUTAGE_DIRECTORY
 from tests.bench.interfaces.console import measure_console
-from tests.bench.interfaces.installation import WAIT_S_MAX
+from tests.bench.interfaces.installation import ADDRESS_BY_SERVER, WAIT_S_MAX
 from tests.bench.interfaces.meter import average
+from tests.bench.interfaces.outage_year import DAY_S, write_year
 from tests.bench.interfaces.trial import SERVER, Trial
+from tests.bench.output import print_progress
 from tests.system.ports import HOST
 
 WOULD_CHANGE = 2
@@ -117,6 +120,7 @@ def measure_queries(trial: Trial) -> None:
 
 def measure_history(trial: Trial) -> None:
     trial.measure_commands(
+        "dnslbctl report",
         "dnslbctl availability",
         "dnslbctl availability NAME",
         "dnslbctl availability --by server",
@@ -125,6 +129,22 @@ def measure_history(trial: Trial) -> None:
         "dnslbctl changes --since 1h",
         "dnslbctl incidents",
         "dnslbctl why NAME --at TIME",
+    )
+
+
+def measure_year(trial: Trial) -> None:
+    site = trial.site
+    names = [site.name(number) for number in range(site.size.name_count)]
+    for state_dir in site.state_directories():
+        size_bytes = write_year(
+            state_dir / OUTAGE_DIRECTORY, names, [*ADDRESS_BY_SERVER.values()], time.time() - DAY_S
+        )
+        print_progress(f"a year of outages takes {size_bytes / 1e6:.1f} MB on one member")
+    trial.measure_commands(
+        "dnslbctl report --since 365d",
+        "dnslbctl report --since 365d --csv",
+        "dnslbctl report --since 365d --by server",
+        "dnslbctl report NAME --since 365d",
     )
 
 
@@ -222,6 +242,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "drain": measure_drain,
     "queries": measure_queries,
     "history": measure_history,
+    "year": measure_year,
     "routes": measure_routes,
     "console": measure_console,
     "plan": measure_plan,
