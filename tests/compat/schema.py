@@ -23,6 +23,7 @@ from dnslb.election.raft.consensus import log
 from dnslb.election.raft.network import handshake
 from dnslb.election.raft.storage import command_codec, sqlite_store, state_machine
 from dnslb.journal.codec import input_codec, line_format
+from dnslb.journal.outages import month_file
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.state import decision_settings
 from dnslb.model.state.notifier_state import NotifierState
@@ -47,6 +48,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
             for name, event_type in input_codec._PLAIN_EVENT_TYPES.items()
         },
     },
+    "outages": {"line": month_file._Line},
     "state": {
         "file": state_codec._Envelope,
         "content": state_codec._Document,
